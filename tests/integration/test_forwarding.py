@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from pyroute2 import IPRoute
 
-from api.types.endpoint import PortBinding
+from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
-from tests.integration.networking import alone, ask, controller, echo, request, wire
+from tests.integration.networking import alone, ask, ask_from, controller, echo, request, wire
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.kernel.nft import apply_here
@@ -176,5 +176,88 @@ def test_other_hosts_reach_unprotected_networks_alone(tmp_path: Path, places: tu
             other = await networks.attach(request(tmp_path, "o", "n0"))
             assert other.netns is not None
             assert reached(other.netns, ("10.60.1.2",), 81) == [False]
+
+    alone(body)
+
+
+def seen_as(family: socket.AddressFamily, container: Path, outside: Path, neighbour: str) -> str:
+    """The address with which a container's connection comes to the neighbour."""
+    with (
+        netns.call(outside, lambda: socket.create_server(("", PORT), family=family)) as server,
+        netns.call(container, lambda: socket.create_connection((neighbour, PORT), timeout=10)),
+    ):
+        client, peer = server.accept()
+        client.close()
+        return str(peer[0])
+
+
+def six_with(name: str, options: dict[str, str]) -> NetworkCreate:
+    pools = [IPAMConfig(subnet="10.60.0.0/24"), IPAMConfig(subnet="fd00:60::/64")]
+    return NetworkCreate(name=name, enable_ipv6=True, ipam=IPAM(config=pools), options=options)
+
+
+def test_a_routed_network_has_published_ports_at_its_own_addresses(tmp_path: Path, places: tuple[Path, Path]) -> None:
+    outside, _ = places
+    own, host = ("10.60.0.2", "fd00:60::2"), ("10.99.0.1", "fd00:99::1")
+    modes = {f"com.docker.network.bridge.gateway_mode_ipv{family}": "routed" for family in (4, 6)}
+    ports = {"80/tcp": [PortBinding(host_port="8080")], "81/tcp": [PortBinding(host_ip="::")]}
+    web_id = ("web" * 64)[:64]
+
+    async def body() -> None:
+        async with surroundings(places, "0"):
+            async with controller(tmp_path) as networks:
+                await networks.create(six_with("routed", modes))
+                web = await networks.attach(request(tmp_path, "web", "routed", ports=ports))
+                assert web.ports["80/tcp"] == [PortBinding(host_ip=every, host_port="") for every in ("0.0.0.0", "::")]
+                # No port of the host is taken, so another container may ask for the same.
+                await networks.attach(request(tmp_path, "two", "routed", ports=ports))
+            apply_here("flush ruleset")
+            async with controller(tmp_path) as networks:
+                await networks.reconcile([web_id, ("two" * 64)[:64]])
+                assert web.netns is not None
+                with contextlib.ExitStack() as servers:
+                    for port in (80, 81, 82):
+                        servers.enter_context(echo(web, port, family=socket.AF_INET6))
+                    found = [await asyncio.to_thread(reached, outside, own, port) for port in (80, 81, 82)]
+                    assert found == [[True, True], [False, True], [False, False]]
+                    assert await asyncio.to_thread(reached, outside, host, 8080) == [False, False]
+                    other = await networks.attach(request(tmp_path, "other"))
+                    assert (await ask_from(other, own[0], 80)).endswith("hello")
+                assert seen_as(socket.AF_INET, web.netns, outside, "10.99.0.2") == own[0]
+                assert seen_as(socket.AF_INET6, web.netns, outside, "fd00:99::2") == own[1]
+                await networks.disconnect(web_id, "routed")
+                await networks.connect(web_id, "routed", EndpointSettings())
+                again = await networks.sandbox(web_id)
+                assert again is not None
+                with echo(again, 80):
+                    address = again.endpoints["routed"].ip_address
+                    assert await asyncio.to_thread(reached, outside, (address,), 80) == [True]
+
+    alone(body)
+
+
+def test_a_network_may_be_routed_in_one_family(tmp_path: Path, places: tuple[Path, Path]) -> None:
+    outside, _ = places
+
+    async def body() -> None:
+        async with surroundings(places, "0"), controller(tmp_path) as networks:
+            await networks.create(six_with("half", {"com.docker.network.bridge.gateway_mode_ipv6": "routed"}))
+            web = await networks.attach(
+                request(tmp_path, "web", "half", ports={"80/tcp": [PortBinding(host_port="8080")]})
+            )
+            with echo(web, 80, family=socket.AF_INET6):
+                assert await asyncio.to_thread(reached, outside, ("10.99.0.1", "fd00:99::1"), 8080) == [True, False]
+                assert await asyncio.to_thread(reached, outside, ("10.60.0.2", "fd00:60::2"), 80) == [False, True]
+
+    alone(body)
+
+
+def test_packets_leave_with_the_chosen_ipv6_address(tmp_path: Path, places: tuple[Path, Path]) -> None:
+    async def body() -> None:
+        async with surroundings(places, "0"), controller(tmp_path) as networks:
+            await networks.create(six_with("chosen", {"com.docker.network.host_ipv6": "fd00:77::1"}))
+            web = await networks.attach(request(tmp_path, "web", "chosen"))
+            assert web.netns is not None
+            assert seen_as(socket.AF_INET6, web.netns, places[0], "fd00:99::2") == "fd00:77::1"
 
     alone(body)

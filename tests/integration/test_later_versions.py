@@ -88,7 +88,7 @@ def test_ways_to_the_world_that_a_network_may_have(newest: Api) -> None:
         ("isolated", True, 201),
         ("routed", True, 201),
         ("isolated", False, 400),
-        ("routed", False, 501),
+        ("routed", False, 201),
         ("odd", False, 400),
     ):
         wish = {"Name": f"{value}{internal}", "Internal": internal, "Options": {mode: value}}
@@ -108,6 +108,8 @@ def test_ways_to_the_world_that_a_network_may_have(newest: Api) -> None:
     [
         ({f"{BRIDGE}.trusted_host_interfaces": "eth0"}, 501),
         ({"com.docker.network.advertise_addr_nmsgs": "0"}, 501),
+        ({"com.docker.network.host_ipv6": "2001:db8::7"}, 201),
+        ({"com.docker.network.host_ipv6": "192.0.2.7"}, 400),
         ({"com.docker.network.enable_ipv4": "false"}, 400),
         ({"com.docker.network.enable_ipv4": "maybe"}, 400),
         ({"com.docker.network.enable_ipv4": "false", "com.docker.network.enable_ipv6": "true"}, 201),

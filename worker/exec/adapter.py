@@ -342,7 +342,7 @@ def _ports(container: ContainerInspect) -> tuple[PortConfig, ...]:
         PortConfig(
             protocol=key.partition("/")[2],
             target_port=int(key.partition("/")[0]),
-            published_port=int(binding.host_port),
+            published_port=int(binding.host_port or 0),
             publish_mode="host",
         )
         for key, bindings in (container.network_settings.ports or {}).items()

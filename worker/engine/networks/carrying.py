@@ -47,7 +47,7 @@ def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
             port.container_port, (port.container_ip,), plain=True
         )
         for port in published
-        if port.protocol in _PROTOCOLS and ":" in port.host_ip
+        if port.protocol in _PROTOCOLS and ":" in port.host_ip and not port.direct
     }
 
 

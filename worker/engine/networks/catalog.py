@@ -11,7 +11,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.network import IPAM, OPTION_MTU, ConfigReference, IPAMConfig, Network, NetworkContainer, NetworkCreate
-from api.wire.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address
+from api.wire.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
 from api.wire.networkcheck import NEED_IPV4, check_name
 from base.clock import rfc3339nano
 from base.ids import short_id, with_prefix
@@ -212,7 +212,6 @@ _UNSERVED = (
     "com.docker.network.bridge.trusted_host_interfaces",
     "com.docker.network.advertise_addr_nmsgs",
     "com.docker.network.advertise_addr_ms",
-    "com.docker.network.host_ipv6",
 )
 """Read by dockerd's drivers, and not by ours."""
 
@@ -235,6 +234,8 @@ def _check_options(options: Mapping[str, str], *, internal: bool) -> None:
         ports.check_address(f"{model.OPTION_HOST_BINDING} {binding!r}", binding)
     if source := options.get(model.OPTION_SOURCE, ""):
         parse_address(model.OPTION_SOURCE, source)
+    if source := options.get(model.OPTION_SOURCE6, ""):
+        parse_address6(model.OPTION_SOURCE6, source)
     for key in (model.OPTION_MODE, model.OPTION_MODE6):
         _check_mode(key, options.get(key, "nat"), internal=internal)
     for key in _UNSERVED:
@@ -247,12 +248,10 @@ def _check_options(options: Mapping[str, str], *, internal: bool) -> None:
 
 def _check_mode(key: str, mode: str, *, internal: bool) -> None:
     """How a bridge's containers reach the world. Without a way there (`internal`) all modes but one are the same."""
-    if mode not in ("nat", model.UNPROTECTED, "routed", model.ISOLATED):
+    if mode not in ("nat", model.UNPROTECTED, model.ROUTED, model.ISOLATED):
         raise InvalidArgument(f"failed to parse {key} value: {mode} (unknown gateway mode {mode})")
     if mode == model.ISOLATED and not internal:
         raise InvalidArgument("gateway mode 'isolated' can only be used for an internal network")
-    if mode == "routed" and not internal:
-        raise NotSupported(f"the gateway mode {mode!r} ({key}) is not supported by this engine")
 
 
 def shown(record: NetworkRecord, sandboxes: Iterable[SandboxRecord]) -> Network:

@@ -18,6 +18,9 @@ from worker.engine.networks.model import (
     AUXILIARY_GATEWAY,
     AUXILIARY_GATEWAY6,
     GATEWAY_NETWORK,
+    OPTION_MODE,
+    OPTION_MODE6,
+    ROUTED,
     EndpointRecord,
     NetworkRecord,
     SandboxRecord,
@@ -72,6 +75,8 @@ def endpoint(
         link_local=wish.link_local,
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
+        routed=address is not None and network.option(OPTION_MODE, "") == ROUTED,
+        routed6=address6 is not None and network.option(OPTION_MODE6, "") == ROUTED,
     )
 
 

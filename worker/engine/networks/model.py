@@ -37,7 +37,9 @@ ISOLATED = "isolated"
 """The mode of an internal network on which the host has no address."""
 UNPROTECTED = "nat-unprotected"
 """The mode of a network whose containers other hosts reach by all ports, if they have a route to it."""
-OPTION_SOURCE = "com.docker.network.host_ipv4"
+ROUTED = "routed"
+"""The mode of a network without address translation: other hosts reach published ports at the containers' addresses."""
+OPTION_SOURCE, OPTION_SOURCE6 = (f"com.docker.network.host_ipv{family}" for family in (4, 6))
 AUXILIARY_GATEWAY, AUXILIARY_GATEWAY6 = "DefaultGatewayIPv4", "DefaultGatewayIPv6"
 """Auxiliary addresses of a bridge: the containers' way out, in place of the host's own addresses."""
 OPTION_PREFIX = "com.docker.network.container_iface_prefix"
@@ -135,11 +137,6 @@ class NetworkRecord(Record, kw_only=True, frozen=True):
         return "" if inhibited or not self.subnet else f"{self.gateway}/{self.subnet.partition('/')[2]}"
 
     @property
-    def source(self) -> str:
-        """The source address of packets that leave the host; empty: the address of the outgoing link."""
-        return self.option(OPTION_SOURCE, "")
-
-    @property
     def interface_prefix(self) -> str:
         """The beginning of interface names in containers."""
         return self.option(OPTION_PREFIX, "") or "eth"
@@ -192,6 +189,9 @@ class EndpointRecord(Record, kw_only=True, frozen=True):
     """See `endpointoptions`."""
     gw_priority: int = 0
     """The highest has the default route."""
+    routed: bool = False
+    """The network has the mode `ROUTED` for IPv4."""
+    routed6: bool = False
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -200,13 +200,18 @@ class EndpointRecord(Record, kw_only=True, frozen=True):
 
 
 class PublishedPort(Record, kw_only=True, frozen=True):
-    """A port of the host that leads to a container's port."""
+    """A port of the host that leads to a container's port. On a `ROUTED` network the host's port is 0."""
 
     protocol: str
     host_ip: str
     host_port: int
     container_ip: str
     container_port: int
+
+    @property
+    def direct(self) -> bool:
+        """The port is open at the container's own address, and takes no port of the host."""
+        return not self.host_port
 
     @property
     def by_rule(self) -> bool:
@@ -246,6 +251,11 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     """The container gets no IPv6 addresses, and no names for such addresses."""
     files_of: str = ""
     """Directory with the hosts, hostname and resolv.conf of the sandbox; empty: `directory`."""
+
+    @property
+    def on_host(self) -> tuple[PublishedPort, ...]:
+        """The published ports that have a port of the host."""
+        return tuple(port for port in self.published if not port.direct)
 
     @property
     def way_out(self) -> EndpointRecord | None:

@@ -146,10 +146,8 @@ class Plumbing:
 
     # --- sandboxes --------------------------------------------------------------------------------------------
 
-    def take_ports(
-        self, wished: Iterable[PortWish], container_ip: str, container_ip6: str = ""
-    ) -> tuple[PublishedPort, ...]:
-        """Reserve all ports or none. Ports at IPv6 addresses of the host lead to `container_ip6`, if there is one.
+    def take_ports(self, wished: Iterable[PortWish], target: Callable[[str, str], str]) -> tuple[PublishedPort, ...]:
+        """Reserve all ports or none. `target` gives the container's address for a protocol and an address of the host.
         Raises PortInUse."""
         taken: list[PublishedPort] = []
         try:
@@ -160,7 +158,7 @@ class Plumbing:
                         protocol=wish.protocol,
                         host_ip=host_ip,
                         host_port=port,
-                        container_ip=(container_ip6 if ":" in host_ip else "") or container_ip,
+                        container_ip=target(wish.protocol, host_ip),
                         container_port=wish.container_port,
                     )
                     for host_ip in wish.host_ips
@@ -197,8 +195,9 @@ class Plumbing:
             self.give_back(each for each in published if (each.protocol, each.host_ip, each.host_port) not in kept)
 
     async def _forget_flows(self, published: Sequence[PublishedPort]) -> None:
+        udp = [each for each in published if each.protocol == "udp" and not each.direct]
         for family, six in ((socket.AF_INET, False), (socket.AF_INET6, True)):
-            ports = {each.host_port for each in published if each.protocol == "udp" and (":" in each.host_ip) == six}
+            ports = {each.host_port for each in udp if (":" in each.host_ip) == six}
             if ports:
                 await self._pool.run(conntrack.forget_udp, ports, family)
 

@@ -91,20 +91,25 @@ def wishes(
 
     Raises InvalidArgument, NotSupported.
     """
-    asked: dict[str, Sequence[PortBinding]] = {key: bindings for key, bindings in ports.items() if bindings}
+    found = []
+    for number, protocol, binding in bindings(ports, exposed, publish_all):
+        relayed = carried and protocol != "sctp"
+        reached = ipv6 or relayed
+        host_ip = _host_ip(binding.host_ip or default_ip, reached, relayed)
+        twin = ANY6 if reached and host_ip == ANY and not binding.host_ip else ""
+        found.append(PortWish(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
+    return sorted(found, key=lambda wish: (wish.container_port, wish.protocol))
+
+
+def bindings(
+    ports: Mapping[str, Sequence[PortBinding]], exposed: Iterable[str], publish_all: bool
+) -> list[tuple[int, str, PortBinding]]:
+    """(container's port, protocol, binding) for each requested binding. Raises InvalidArgument."""
+    asked: dict[str, Sequence[PortBinding]] = {key: each for key, each in ports.items() if each}
     if publish_all:
         for key in exposed:
             asked.setdefault(normal(key), [PortBinding()])
-    found = []
-    for key, bindings in asked.items():
-        number, protocol = parse_port(key)
-        for binding in bindings:
-            relayed = carried and protocol != "sctp"
-            reached = ipv6 or relayed
-            host_ip = _host_ip(binding.host_ip or default_ip, reached, relayed)
-            twin = ANY6 if reached and host_ip == ANY and not binding.host_ip else ""
-            found.append(PortWish(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
-    return sorted(found, key=lambda wish: (wish.container_port, wish.protocol))
+    return [(*parse_port(key), binding) for key, each in asked.items() for binding in each]
 
 
 def normal(key: str) -> str:

@@ -34,7 +34,7 @@ class Restoring:
         found = await self._kit.records.all(model.SANDBOXES, SandboxRecord)
         for sandbox in await self._present(list(found.values())):
             self._kit.book.take_up(sandbox)
-            for port in sandbox.published:
+            for port in sandbox.on_host:
                 place, ports = (port.protocol, port.host_ip, port.host_port), self._kit.plumbing.ports
                 if ports.socket_of(*place) is None and not ports.hold_again(*place):
                     log.warning("published port is also used by another program port=%s", port.host_port)
@@ -102,6 +102,6 @@ class Restoring:
 
 def _claims(record: SandboxRecord) -> set[Hashable]:
     """Everything that no two sandboxes can share: the container, the ports of the host, the addresses."""
-    ports = {(port.protocol, port.host_ip, port.host_port) for port in record.published}
+    ports = {(port.protocol, port.host_ip, port.host_port) for port in record.on_host}
     places = {(made.network_id, address) for made in record.endpoints for address in made.addresses}
     return {record.container_id, *ports, *places}

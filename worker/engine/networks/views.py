@@ -81,7 +81,8 @@ def ports_view(exposed: Iterable[str], published: Iterable[PublishedPort]) -> di
     view: dict[str, list[PortBinding] | None] = dict.fromkeys(exposed)
     for port in published:
         key = f"{port.container_port}/{port.protocol}"
-        view[key] = [*(view.get(key) or ()), PortBinding(host_ip=port.host_ip, host_port=str(port.host_port))]
+        binding = PortBinding(host_ip=port.host_ip, host_port="" if port.direct else str(port.host_port))
+        view[key] = [*(view.get(key) or ()), binding]
     return view
 
 

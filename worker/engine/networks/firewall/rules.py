@@ -8,7 +8,8 @@ with many networks as with few. Only when the chains themselves change, one tran
 - `prerouting`/`output` send new connections to addresses of this host through the maps (dnat).
 - Packets to 127.0.0.0/8 from other hosts or containers are dropped. Otherwise `route_localnet`, which our bridges need,
   would open the host's loopback to containers.
-- `forward` isolates bridges from one another and from outside. Packets to published ports may pass.
+- `forward` isolates bridges from one another and from outside. Packets to published ports may pass; on a routed
+  network these come to the container's own address, and so do pings.
 - Where this daemon turned forwarding on, `forward` also drops packets between other networks: else the host would be a
   router for its neighbours. Other programs' containers and virtual machines, which are on bridges, still get out, and
   packets that another program redirects (dnat) still arrive.
@@ -20,14 +21,26 @@ with many networks as with few. Only when the chains themselves change, one tran
 from __future__ import annotations
 
 import hashlib
+import socket
 from collections.abc import Callable, Collection, Iterable
 from functools import lru_cache
 from ipaddress import ip_network
 
 import msgspec
 
+from api.errors import InvalidArgument
+from api.wire.ipam import parse_address6
 from worker.engine.networks.firewall import words
-from worker.engine.networks.model import OPTION_MODE, OPTION_MODE6, UNPROTECTED, NetworkRecord, PublishedPort
+from worker.engine.networks.model import (
+    OPTION_MODE,
+    OPTION_MODE6,
+    OPTION_SOURCE,
+    OPTION_SOURCE6,
+    ROUTED,
+    UNPROTECTED,
+    NetworkRecord,
+    PublishedPort,
+)
 
 ANY, ANY6 = "0.0.0.0", "::"
 
@@ -41,10 +54,12 @@ class Family(msgspec.Struct, frozen=True):
     word: str
     address: str
     """The type of an address in a map."""
+    icmp: int
+    """The number of the protocol."""
 
 
-IPV4 = Family("ip", "ipv4_addr")
-IPV6 = Family("ip6", "ipv6_addr")
+IPV4 = Family("ip", "ipv4_addr", socket.IPPROTO_ICMP)
+IPV6 = Family("ip6", "ipv6_addr", socket.IPPROTO_ICMPV6)
 FAMILIES = (IPV4, IPV6)
 
 
@@ -58,8 +73,13 @@ class BridgeRules(msgspec.Struct, frozen=True):
     masquerade: bool = True
     source: str = ""
     """In place of the address of a packet's way out."""
-    unprotected: bool = False
-    """Other hosts reach all ports of the containers, not only published ones."""
+    mode: str = ""
+    """The network's gateway mode in this family."""
+
+    @property
+    def translated(self) -> bool:
+        """Packets of the containers leave the host with an address of the host."""
+        return self.masquerade and not self.internal and self.mode != ROUTED
 
     @property
     def name(self) -> str:
@@ -81,8 +101,8 @@ def bridges(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
             record.internal,
             record.icc,
             record.masquerade,
-            record.source,
-            record.option(OPTION_MODE, "") == UNPROTECTED,
+            record.option(OPTION_SOURCE, ""),
+            record.option(OPTION_MODE, ""),
         )
         if record.subnet
         else BridgeRules(record.bridge, "", internal=True, icc=record.icc)
@@ -100,12 +120,21 @@ def bridges6(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
             record.internal,
             record.icc,
             record.masquerade,
-            unprotected=record.option(OPTION_MODE6, "") == UNPROTECTED,
+            _source6(record),
+            record.option(OPTION_MODE6, ""),
         )
         if record.ipv6 and record.pool6 is not None
         else BridgeRules(record.bridge, "", internal=True, icc=record.icc)
         for record in networks
     ]
+
+
+def _source6(record: NetworkRecord) -> str:
+    """Earlier releases kept this option unread, so a stored network may have any text there."""
+    try:
+        return str(parse_address6(OPTION_SOURCE6, record.option(OPTION_SOURCE6, "")))
+    except InvalidArgument:
+        return ""
 
 
 def table_name(data_root: str) -> str:
@@ -116,6 +145,8 @@ def table_name(data_root: str) -> str:
 def element(port: PublishedPort) -> Element:
     """The element of a published port."""
     target = f"{words.address(port.container_ip)} . {port.container_port}"
+    if port.direct:
+        return f"{port.protocol}_open", target, ""
     if port.host_ip in (ANY, ANY6):
         return f"{port.protocol}_any", str(port.host_port), target
     return f"{port.protocol}_at", f"{words.address(port.host_ip)} . {port.host_port}", target
@@ -201,7 +232,7 @@ def chains(
             _chain(
                 "forward",
                 "type filter hook forward priority 0; policy accept;",
-                (*_forward_rules(), *(_stranger_rules(outward) if outward is not None else ())),
+                (*_forward_rules(family), *(_stranger_rules(outward) if outward is not None else ())),
             ),
             "}",
         )
@@ -220,9 +251,11 @@ def members(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[
             found.append(("internal", bridge.name))
         else:
             found.append(("own", f"{bridge.addresses} . {bridge.name}"))
-            if bridge.unprotected:
+            if bridge.mode == UNPROTECTED:
                 found.append(("unprotected", bridge.name))
-    masqueraded = [bridge for bridge in bridges if bridge.masquerade and not bridge.internal and not bridge.source]
+            elif bridge.mode == ROUTED:
+                found.append(("routed", bridge.name))
+    masqueraded = [bridge for bridge in bridges if bridge.translated and not bridge.source]
     found += [("masqueraded", subnet) for subnet in _apart(masqueraded)]
     if family is IPV6:
         found += [("subnets", subnet) for subnet in _apart(bridges)]
@@ -253,13 +286,14 @@ def _chain(name: str, head: str, rules: Iterable[str]) -> str:
 
 
 def _sets(family: Family) -> Iterable[str]:
-    for name in ("bridges", "internal", "talking", "unprotected"):
+    for name in ("bridges", "internal", "talking", "unprotected", "routed"):
         yield f"  set {name} {{ type ifname; }}"
     yield "  set same { type ifname . ifname; }"
     yield f"  set own {{ type {family.address} . ifname; flags interval; }}"
     for name in ("masqueraded", "subnets") if family is IPV6 else ("masqueraded",):
         yield f"  set {name} {{ type {family.address}; flags interval; }}"
     for protocol in ("tcp", "udp", "sctp"):
+        yield f"  set {protocol}_open {{ type {family.address} . inet_service; }}"
         for suffix, key_type in (("any", "inet_service"), ("at", f"{family.address} . inet_service")):
             yield f"  map {protocol}_{suffix} {{ type {key_type} : {family.address} . inet_service; }}"
 
@@ -300,7 +334,7 @@ def _source_rules(bridges: Iterable[BridgeRules], family: Family) -> Iterable[st
     yield f"{word} saddr . oifname @own ct status dnat masquerade"
     yield f"{word} saddr . oifname @own accept"
     for bridge in bridges:
-        if bridge.source and bridge.masquerade and not bridge.internal:
+        if bridge.source and bridge.translated:
             yield f"{word} saddr {bridge.addresses} snat to {words.address(bridge.source)}"
     yield f"{word} saddr @masqueraded masquerade"
 
@@ -313,13 +347,16 @@ def _within_rules() -> Iterable[str]:
     yield "drop"
 
 
-def _forward_rules() -> Iterable[str]:
+def _forward_rules(family: Family) -> Iterable[str]:
     yield "iifname . oifname @same goto within"
     yield "iifname @internal drop"
     yield "oifname @internal drop"
     yield "oifname @bridges ct state established,related accept"
     yield "oifname @bridges ct status dnat accept"
     yield "iifname != @bridges oifname @unprotected accept"
+    for protocol in ("tcp", "udp", "sctp"):
+        yield f"oifname @routed {family.word} daddr . {protocol} dport @{protocol}_open accept"
+    yield f"oifname @routed meta l4proto {family.icmp} accept"
     yield "oifname @bridges drop"
     yield "iifname @bridges accept"
 
