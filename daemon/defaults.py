@@ -41,11 +41,20 @@ def _from_file(given: dict[str, Any]) -> tuple[Ulimit, ...]:
     found = []
     for name, value in given.items():
         words = {key.lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
-        soft, hard = words.get("soft"), words.get("hard")
-        if not isinstance(soft, int) or not isinstance(hard, int) or words.get("name", name) != name:
-            raise InvalidArgument(f"default-ulimits: {name}: needs Name, Soft and Hard")
-        found.append(Ulimit(name=name, soft=soft, hard=hard))
+        if words.get("name", name) != name:
+            raise InvalidArgument(f"default-ulimits: {name}: Name is {words['name']!r}, and must be the same")
+        found.append(Ulimit(name=name, soft=_limit(name, "Soft", words), hard=_limit(name, "Hard", words)))
     return tuple(found)
+
+
+def _limit(name: str, key: str, words: dict[str, Any]) -> int:
+    """dockerd takes a missing limit for 0, and no container starts then with a higher soft limit."""
+    value = words.get(key.lower())
+    if value is None:
+        raise InvalidArgument(f"default-ulimits: {name}: {key} is missing")
+    if not isinstance(value, int):
+        raise InvalidArgument(f"default-ulimits: {name}: {key} is {value!r}, and must be a whole number without quotes")
+    return value
 
 
 def _from_flag(text: str) -> Ulimit:
