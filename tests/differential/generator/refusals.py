@@ -218,10 +218,16 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(r"(run|start|restart)\.err", "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
     Meant(
-        r"run\.err",
-        "the working directory is made by the start",
-        r".*(Cannot mkdir: |network .* not found).*",
-        r".*Cannot mkdir: .*",
+        r"(run|create)\.err",
+        "the text names the place in the container, not that on the host",
+        r".*over existing file, file exists /etc/hosts\W.*",
+        r".*source \S+/merged/etc/hosts is not directory.*",
+    ),
+    Meant(
+        r"(run|create)\.err",
+        "a volume over a file is refused at once; by dockerd's start, if the volume has content",
+        r".*over existing file, file exists /etc/hosts\W.*",
+        rf"(WARNING: [^\n]*\n)*\n?|{_FAILED}",
         ends=True,
     ),
     Meant(
@@ -229,27 +235,6 @@ REFUSALS: tuple[Meant, ...] = (
         "a link without a container is no link",
         r".*bad format for links: :.*",
         r".*could not get container for : invalid name.*",
-    ),
-    Meant(
-        r"run\.err",
-        "a directory over a file is refused by the start, not by the creation",
-        r".*mount `.*` to `etc/hosts`: not a directory.*",
-        r".*/etc/hosts is not directory.*",
-        ends=True,
-    ),
-    Meant(
-        r"create\.err",
-        "a directory over a file is refused by the start, not by the creation",
-        r"(WARNING: [^\n]*\n)*\n?",
-        r".*/etc/hosts is not directory.*",
-        ends=True,
-    ),
-    Meant(
-        r"create\.err",
-        "the working directory is made when it is first needed",
-        r"(WARNING: [^\n]*\n)*\n?",
-        r".*Cannot mkdir: .*",
-        ends=True,
     ),
     Meant(
         r"run\.err",

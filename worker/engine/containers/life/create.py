@@ -36,6 +36,7 @@ from worker.engine.containers.life.joining import network_request
 from worker.engine.containers.life.plan import resources, tmpfs_options
 from worker.engine.containers.life.start import check_source
 from worker.engine.containers.model import ContainerRecord, MountRecord
+from worker.engine.containers.root.layered import check_directories
 from worker.engine.containers.root.rootfs import Rootfs
 from worker.engine.containers.store import Container
 from worker.engine.images.platforms import HOST, Platform, mismatch, parse_platform, suited
@@ -93,7 +94,8 @@ class Creator:
         checked = check_name(name) if name else None
         self._kit.runtime.expect()  # most containers are started at once
         with self._kit.store.reserve(checked, record.id) as chosen:
-            return await self._create(msgspec.structs.replace(record, name=chosen, host_config=host), options, warnings)
+            record = msgspec.structs.replace(record, name=chosen, host_config=host)
+            return await self._create(record, image, options, warnings)
 
     async def _settings(self, body: CreateBody) -> tuple[HostConfig, list[str]]:
         """The host configuration with all defaults, and warnings. Raises InvalidArgument for settings that can't be,
@@ -128,7 +130,9 @@ class Creator:
             # The start reports the missing network. On a 404 here, clients would pull the image.
             log.info("container made for a network that is not there yet container=%s", record.id)
 
-    async def _create(self, record: ContainerRecord, options: CreateOptions, warnings: list[str]) -> CreateAnswer:
+    async def _create(
+        self, record: ContainerRecord, image: ImageView, options: CreateOptions, warnings: list[str]
+    ) -> CreateAnswer:
         kit, host, config = self._kit, record.host_config, record.config
         check_options(host)
         wishes = self._wishes(record, options)
@@ -151,6 +155,9 @@ class Creator:
         record = msgspec.structs.replace(record, host_config=host, path=line[0], args=line[1:])
         async with contextlib.AsyncExitStack() as undo:
             record = msgspec.structs.replace(record, mounts=await self._mounts(wishes, record.id, undo))
+            filled = [mount.destination for mount in record.mounts if mount.copy_up and not mount.subpath]
+            if filled or config.working_dir not in ("", "/"):
+                await kit.disk.run(check_directories, [*image.layers, kit.layout.init], config.working_dir, filled)
             undo.push_async_callback(self._rootfs.remove, record.id)
             await self._rootfs.create(record.id)
             undo.push_async_callback(kit.images.release, record.image_id, record.id)

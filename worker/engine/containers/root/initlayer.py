@@ -14,14 +14,13 @@ from pathlib import Path
 
 import msgspec
 
+from worker.engine.containers.root import layered
 from worker.engine.files.tree import remove_tree
 
 DIRECTORIES = ("dev", "dev/pts", "dev/shm", "proc", "sys", "etc")
 FILES = ("dev/console", "etc/hosts", "etc/hostname", "etc/resolv.conf")
 MARK = ".dockerenv"
 """Programs look for this file to tell whether they run in a container. Steps of BuildKit have none."""
-_OVERLAY = "trusted.overlay."
-_OPAQUE = _OVERLAY + "opaque"
 
 
 class Attributes(msgspec.Struct, frozen=True):
@@ -71,27 +70,12 @@ def _unusual(layers: tuple[str, ...]) -> dict[str, Attributes]:
 
 def _attributes(layers: Sequence[str], name: str) -> Attributes | None:
     """Attributes of the topmost directory of this name; None without such a directory, or if another entry hides it."""
-    for layer in reversed(layers):
-        path = layer
-        for part in name.split("/"):
-            path = f"{path}/{part}"
-            try:
-                info = os.lstat(path)
-            except FileNotFoundError:
-                if _hides(os.path.dirname(path)):
-                    return None
-                break
-            if not stat.S_ISDIR(info.st_mode):
-                return None
-        else:
-            return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _xattrs(path))
-    return None
-
-
-def _hides(directory: str) -> bool:
-    """Whether the directory hides everything below it."""
-    return _OPAQUE in os.listxattr(directory)
+    found = layered.find(layers, name)
+    if found is None or not found.is_directory:
+        return None
+    info = found.info
+    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _xattrs(found.place))
 
 
 def _xattrs(path: str) -> tuple[tuple[str, bytes], ...]:
-    return tuple((key, os.getxattr(path, key)) for key in os.listxattr(path) if not key.startswith(_OVERLAY))
+    return tuple((key, os.getxattr(path, key)) for key in os.listxattr(path) if not key.startswith(layered.OVERLAY))

@@ -1,0 +1,79 @@
+"""Finds a path in the layers of an image as their overlay would, without a mount. Links are not followed. Blocking."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import stat
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument
+
+OVERLAY = "trusted.overlay."
+"""The prefix of the attributes that the overlay keeps for itself."""
+_OPAQUE = OVERLAY + "opaque"
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """A directory, file or link of an image."""
+
+    path: str
+    """In the image."""
+    place: str
+    """On the host, in the topmost layer that has the entry."""
+    info: os.stat_result
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.info.st_mode)
+
+    @property
+    def is_file(self) -> bool:
+        """Neither a directory, nor a link that may lead to a directory."""
+        return not self.is_directory and not stat.S_ISLNK(self.info.st_mode)
+
+
+def find(layers: Sequence[str], path: str) -> Entry | None:
+    """The entry at `path`, or the first entry on the way there that is no directory. None if the image has no such
+    path. `layers` are lowest first."""
+    directories, walked, found = list(reversed(layers)), "", None
+    for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
+        walked += f"/{name}"
+        merged = _merged(directories, name, walked)
+        found = merged[0] if merged else None
+        if found is None or not found.is_directory:
+            break
+        directories = [each.place for each in merged]
+    return found
+
+
+def check_directories(layers: Sequence[Path], working_directory: str, volumes: Iterable[str]) -> None:
+    """Raises InvalidArgument, in dockerd's words, if the image has a file in the place of a container's working
+    directory or of a volume. A file behind a link is found by the start."""
+    places = [os.fspath(layer) for layer in layers]
+    if (found := find(places, working_directory)) is not None and found.is_file:
+        raise InvalidArgument(f"Cannot mkdir: {found.path} is not a directory")
+    for path in volumes:
+        if (found := find(places, path)) is not None and found.is_file:
+            raise InvalidArgument(f"cannot mount volume over existing file, file exists {found.path}")
+
+
+def _merged(directories: Sequence[str], name: str, path: str) -> list[Entry]:
+    """The entries of this name that the overlay shows, topmost first: several directories, or a single other entry."""
+    found: list[Entry] = []
+    for directory in directories:
+        place = f"{directory}/{name}"
+        try:
+            entry = Entry(path, place, os.lstat(place))
+        except (OSError, ValueError):  # also names that no file can have
+            continue
+        if not entry.is_directory:
+            whiteout = stat.S_ISCHR(entry.info.st_mode) and not entry.info.st_rdev
+            return found if found or whiteout else [entry]
+        found.append(entry)
+        if _OPAQUE in os.listxattr(place):
+            break
+    return found
