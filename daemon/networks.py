@@ -23,6 +23,7 @@ from base.clock import parse_time
 from worker.engine.events.bus import EventBus
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.filters import accepts
+from worker.engine.networks.model import GATEWAY_NETWORK
 
 OVERLAY, SWARM = "overlay", "swarm"
 PREDEFINED = ("bridge", "host", "none")
@@ -142,12 +143,16 @@ class Networks:
         await self._local.unmake(network.id)  # a network with ending tasks goes after them
 
     async def prune(self, filters: Mapping[str, Sequence[str]]) -> PruneReport:
-        """Remove unused networks made by users; on a manager also the swarm's. Raises InvalidArgument."""
+        """Remove unused networks made by users; on a manager also the swarm's. Raises InvalidArgument.
+
+        A node of a swarm keeps the overlays' way to the world: its operator may have chosen that bridge's subnet.
+        """
         wanted = Pruning.parse(filters, self._clock.now_ns())
+        kept = GATEWAY_NETWORK if self._local.in_swarm else None
         unused = [
             network
             for network in await self.list({"type": ["custom"]})
-            if not (network.containers or network.ingress or network.config_only)
+            if not (network.containers or network.ingress or network.config_only or network.name == kept)
             and wanted.takes(parse_time(network.created), network.labels)
         ]
         gone = set(await self._local.prune([network.id for network in unused if network.scope != SWARM]))

@@ -132,6 +132,19 @@ def test_places_and_endpoints_field_by_field(single: Lab, docker: Docker) -> Non
     docker.ok("network", "rm", "docker_gwbridge")
 
 
+def test_a_prune_leaves_a_node_its_way_to_the_world(single: Lab, docker: Docker) -> None:
+    def pruned() -> list[str] | None:
+        return docker.http("POST", "/v1.44/networks/prune").value["NetworksDeleted"]
+
+    docker.ok("network", "create", "--subnet", "10.87.0.0/24", "docker_gwbridge")
+    docker.ok("swarm", "init", "--advertise-addr", single.host("m1").address)
+    try:
+        assert pruned() is None
+    finally:
+        docker.ok("swarm", "leave", "--force")
+    assert pruned() == ["docker_gwbridge"]
+
+
 def _check_shown(docker: Docker, service: str, ids: dict[str, str]) -> None:
     inspected = get(docker, f"/services/{service}")
     assert_fields(inspected, ENDPOINT)
