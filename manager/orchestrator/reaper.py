@@ -25,7 +25,8 @@ def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list
     Args:
         tasks: all tasks of the slot, in any order.
         history: number of tasks to keep at most, the running task included; the newest always stays. Below 0: all.
-            Where the restart policy counts attempts, their number decides instead, as with dockerd.
+            Where the restart policy counts attempts, their number decides instead, as with dockerd; for a job, the
+            larger number.
     """
     ordered = sorted(tasks, key=lambda task: (task.meta.created_at, task.id))
     removable = [task for task in ordered if task.desired_state is TaskState.REMOVE and _over(task, nodes)]
@@ -37,10 +38,12 @@ def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list
     never_ran = [task for task in others if task.desired_state is TaskState.SHUTDOWN and _unassigned(task)]
     rest = [task for task in rest if task not in never_ran]
     attempts = attempts_to_remember(rest[-1])
-    keep = attempts if attempts > 1 else max(history, 1)
+    run = rest[-1].job_iteration
+    keep = attempts if attempts > 1 and run is None else max(history, attempts)
     surplus = max(len(rest) - keep, 0) if history >= 0 else 0
-    old = [task for task in rest[:surplus] if task.desired_state is TaskState.SHUTDOWN and _over(task, nodes)]
-    return removable + never_ran + old
+    # A completed task of a job stays wanted, also after the job's next run has begun.
+    past = [task for task in rest[:surplus] if task.desired_state is TaskState.SHUTDOWN or task.job_iteration != run]
+    return removable + never_ran + [task for task in past if _over(task, nodes)]
 
 
 def _unassigned(task: Task) -> bool:
@@ -91,7 +94,8 @@ class Reaper:
                 batch.delete(task)
 
     def mark(self, tasks: Sequence[Task]) -> None:
-        self._slots.update(_slot(task) for task in tasks if task.service_id and task.desired_state > TaskState.RUNNING)
+        ended = (task for task in tasks if task.desired_state > TaskState.RUNNING or task.job_iteration is not None)
+        self._slots.update(_slot(task) for task in ended if task.service_id)
 
 
 def _slot(task: Task) -> tuple[str, int, str]:

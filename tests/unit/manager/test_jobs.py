@@ -96,6 +96,19 @@ async def test_an_update_begins_anew_when_the_tasks_before_have_stopped() -> Non
     assert max(task.slot for task in tasks(model)) == 3, "of slots that are no more, nothing does"
 
 
+@pytest.mark.parametrize("attempts", [0, 1])
+async def test_the_history_of_a_job_has_an_end(attempts: int) -> None:
+    """A job that runs each minute would fill the store with tasks, and its nodes with containers."""
+    model = Model()
+    await model.begin(2)
+    model.done = lambda task: True
+    for _ in range(8):
+        await execute(model, job(2, restart=RestartPolicy(condition="on-failure", max_attempts=attempts)))
+        await model.settle(20)
+    assert sorted(task.job_iteration or 0 for task in tasks(model)) == [3, 3, 4, 4, 5, 5, 6, 6, 7, 7]
+    assert counts(model) == (0, 2, 2)
+
+
 async def test_an_update_of_a_job_for_each_node_forgets_what_has_ended() -> None:
     model = Model()
     await model.begin(2)
