@@ -69,13 +69,14 @@ class Duel:
         with ThreadPoolExecutor(2) as pool:
             theirs, ours = pool.map(lambda engine: self._run(sequence, engine), (self.dockerd, self.shoald))
         more = REQUESTED if any(isinstance(command, Request) for command in sequence) else ()
-        return list(_differences([*map(_name, sequence), "end", "left"], ours, theirs, more))
+        names = [name for command in sequence for name in (_name(command), "in vain")]
+        return list(_differences([*names, "end", "left"], ours, theirs, more))
 
     def _run(self, sequence: Sequence, engine: Engine) -> list[Outcome]:
         directory = engine.scratch / TAG
         directory.mkdir(parents=True)
         places = {str(directory): "<dir>", str(engine.socket): "<socket>"}
-        environment = engine.environment(TAG, directory) | _SHORT_LIVED
+        environment = engine.environment(TAG, directory) | SHORT_LIVED
         began = time.time()
         values = {"N": TAG, "DIR": str(directory), "LOOK": LOOK, "SINCE": f"{began:.9f}"}
         surveyor = self.surveyors[engine]
@@ -109,7 +110,11 @@ class Duel:
             return outcome
 
         try:
-            played = [step(command) for command in sequence]
+            played = []
+            for command in sequence:
+                since, outcome = time.time(), step(command)
+                refused = _name(command) in ("run", "create") and outcome.code not in (0, 201)
+                played += [outcome, surveyor.made_in_vain(since) if refused else Outcome(0, "", "")]
             survey = surveyor.survey(began)
         finally:
             left = surveyor.clear()
@@ -150,7 +155,7 @@ def _sorted_words(line: str) -> str:
     return " ".join(sorted(re.split("[ ,]", line)))
 
 
-_SHORT_LIVED = {"GOGC": "off", "GOMAXPROCS": "1"}
+SHORT_LIVED = {"GOGC": "off", "GOMAXPROCS": "1"}
 """For the docker CLI: it spends most of its time on its own start."""
 _ROOMS = ("network", "volume", "container", "image", "system")
 _CUT_OFF = re.compile(r"([0-9a-f]{14}|/tmp/differ-\w+)…")

@@ -225,17 +225,6 @@ MEANT: tuple[Meant, ...] = (
         r"\[('exitCode=137 [^']*')(, \1)+\]",
     ),
     Meant(
-        r"end\.json/events/volume (gen-v-none|\(unnamed\)) (create|destroy)|(end|left)\.json/volumes/gen-v-none",
-        "a container that can't be made leaves no volume",
-        r"\(absent\)",
-    ),
-    Meant(  # the sequence's own volume, if the command that should have made the volume was refused
-        r"end\.json/events/volume gen-v\d* (create|destroy)|(end|left)\.json/volumes/gen-v\d*",
-        "a container that can't be made leaves no volume",
-        r"\(absent\)",
-        r"\['driver=local'\]|{'CreatedAt'.*'Labels': None.*'Options': None.*}",
-    ),
-    Meant(
         r"(run|end)\.json/(.*/)?links/br-<short-id>",
         "the kernel tells a moment late that a bridge without members has no carrier",
         r"'<(BROADCAST,MULTICAST,UP,LOWER_UP|NO-CARRIER,BROADCAST,MULTICAST,UP)> .*",

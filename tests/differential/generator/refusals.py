@@ -11,9 +11,10 @@ _FAILED = (
 
 REFUSALS: tuple[Meant, ...] = (
     Meant(
-        r"volume (rm|remove)\.err",
+        r"in vain\.out",
         "a container that can't be made leaves no volume",
-        r".*get gen-v\S*: no such volume.*",
+        r"|\d+ made, 0 left",
+        r"\d+ made.*",
         ends=True,
     ),
     Meant(

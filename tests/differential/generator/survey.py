@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import time
+from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -128,11 +129,20 @@ class Surveyor:
         """All events so far. dockerd tells the end of a container after its state, and after the answer to `wait`."""
         deadline = time.monotonic() + _END_TOLD_S
         while True:
-            path = f"/v{self._engine.version}/events?since={since:.9f}&until={time.time():.9f}"
-            found = [json.loads(line) for line in ask(self._engine.socket, "GET", path).body.splitlines()]
+            found = self._told(since)
             if not untold(found, ended) or time.monotonic() > deadline:
                 return found
             time.sleep(0.02)
+
+    def _told(self, since: float) -> list[dict[str, Any]]:
+        path = f"/events?since={since:.9f}&until={time.time():.9f}"
+        return [json.loads(line) for line in self._ask("GET", path).body.splitlines()]
+
+    def made_in_vain(self, since: float) -> Outcome:
+        """After a creation that failed: what became of volumes that were made since then, if no container was."""
+        told = Counter((event["Type"], event["Action"]) for event in self._told(since))
+        made = 0 if told["container", "create"] else told["volume", "create"]
+        return Outcome(0, f"{made} made, {made - told['volume', 'destroy']} left" if made else "", "")
 
     def counts_removed(self) -> bool:
         """Whether the engine counts a container that it no longer lists."""

@@ -8,6 +8,7 @@ from tests.differential.compare import Difference
 from tests.differential.generator.swarm.__main__ import summary
 from tests.differential.generator.swarm.board import Board
 from tests.differential.generator.swarm.meant import meant
+from tests.differential.generator.swarm.partings import Snapshot, follows, parted
 from tests.differential.generator.swarm.settling import lingering, restless
 from tests.differential.generator.swarm.survey import named, places
 
@@ -114,3 +115,31 @@ def test_the_summary_names_the_longest_range_without_a_difference() -> None:
     played = {3: True, 1: True, 2: False, 4: True, 6: True, 7: False}
     assert summary(played) == ("6 sequences, 2 with differences [2, 7], the longest range without has 2: 3 to 4")
     assert summary({}) == "0 sequences, 0 with differences [], the longest range without has 0"
+
+
+def _swarm(state: str, slots: int, spec: dict[str, Any], previous: dict[str, Any] | None = None) -> Snapshot:
+    service = {"ID": "s1", "Spec": spec, "PreviousSpec": previous, "UpdateStatus": {"State": state}}
+    return [service], [{"ID": f"{state}{slot}", "ServiceID": "s1", "Slot": slot} for slot in range(slots)]
+
+
+def test_a_failure_that_dockerd_notices_later_excuses_the_tasks_of_its_service_alone() -> None:
+    old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
+    before = _swarm("", 3, old)
+    ((name, entry),) = parted((before, _swarm("paused", 1, new)), (before, _swarm("paused", 2, new)))
+    for place, excused in (
+        ("tasks/gen1-w1.2", True),
+        ("sees/gen1-w0.1/dns/tasks.gen1-w1", True),
+        ("tasks/gen1-w10.2", False),
+        ("services/gen1-w1/Spec/Labels", False),
+    ):
+        assert follows(Difference(f"end.json/{place}", "1", "2"), name, entry) is excused
+    assert not follows(Difference("service update.err", "1", "2"), name, entry)
+    assert not list(parted((before, _swarm("paused", 2, new)), (before, _swarm("paused", 1, new))))
+    assert not list(parted((before, _swarm("completed", 1, new)), (before, _swarm("paused", 2, new))))
+
+
+def test_the_same_spec_parts_the_swarms_only_during_an_update() -> None:
+    old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
+    for state, partings in (("updating", 1), ("completed", 0)):
+        before = _swarm(state, 1, new, old)
+        assert len(list(parted((before, before), (before, _swarm("", 1, new, new))))) == partings

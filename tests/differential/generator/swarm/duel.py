@@ -6,7 +6,7 @@ import contextlib
 import re
 import shutil
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -18,12 +18,13 @@ from tests.differential import compare
 from tests.differential.arena import NEWEST
 from tests.differential.compare import Difference, Outcome
 from tests.differential.generator import sequence as drawn
-from tests.differential.generator.duel import kind
+from tests.differential.generator.duel import SHORT_LIVED, kind
 from tests.differential.generator.meant import Meant
-from tests.differential.generator.swarm import settling
+from tests.differential.generator.swarm import partings, settling
 from tests.differential.generator.swarm.board import Board, pause
 from tests.differential.generator.swarm.draw import alone
 from tests.differential.generator.swarm.meant import meant
+from tests.differential.generator.swarm.partings import Snapshot
 from tests.differential.generator.swarm.survey import Surveyor
 from tests.differential.run import Engine, run_step
 
@@ -42,6 +43,15 @@ _IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)",
 _SLOT = re.compile(r"(?<=\w)\.\d+(?= )")
 _NOWHERE = re.compile(r"^\S+ +(\\_ )?\S+ +\S+ +Shutdown +(New|Pending|Shutdown) .*\n?", re.MULTILINE)
 _LOOKS = {"ls", "ps", "inspect", "services", "logs"}
+
+
+@dataclass(frozen=True)
+class Played:
+    """What a command, or the last look, came to on one swarm."""
+
+    outcome: Outcome
+    around: tuple[Snapshot, Snapshot]
+    """The sequence's services and tasks before and after."""
 
 
 @dataclass(frozen=True)
@@ -68,24 +78,25 @@ class Duel:
         for _ in range(TRIES):
             with ThreadPoolExecutor(2) as pool:
                 theirs, ours = pool.map(lambda engine: self._run(sequence, engine, tag), (self.dockerd, self.shoald))
-            if _ACCIDENT not in theirs[-1].out:
+            if _ACCIDENT not in theirs[-1].outcome.out:
                 break
         names = [" ".join(command.verb[:2]) for command in sequence]
         told = "\n".join(map(str, sequence))
-        return list(_differences([*names, "end"], ours, theirs, lambda found: meant(found, told)))
+        return list(_differences([*names, "end"], ours, theirs, told))
 
-    def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[Outcome]:
+    def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[Played]:
         directory = engine.scratch / tag
         directory.mkdir(parents=True)
         places = {str(directory): "<dir>", str(engine.socket): "<socket>"}
-        environment = engine.environment(tag, directory)
+        environment = engine.environment(tag, directory) | SHORT_LIVED
         surveyor = Surveyor(engine, tag)
         board = self.boards[engine]
 
         def run(text: str) -> Outcome:
             return run_step(text, directory, environment, places)
 
-        played = []
+        played: list[Played] = []
+        now: Snapshot = [], []
         try:
             for command in sequence:
                 outcome = run(str(command))
@@ -97,14 +108,15 @@ class Duel:
                     # Which slot an update begins with is chance, and dockerd remembers tasks that never had a node.
                     text = _SLOT.sub(".(slot)", _NOWHERE.sub("", text))
                 lines = sorted(text.splitlines()) if mixed else [text]
-                played.append(replace(outcome, out="\n".join(lines)))
+                before = now
                 if not _LOOKS & {*command.verb}:
                     _settle(board, tag)
-                    _stop(board, surveyor, tag)
+                    now = _stop(board, surveyor, tag)
+                played.append(Played(replace(outcome, out="\n".join(lines)), (before, now)))
                 if command.verb == ("stack", "rm") and not outcome.code:
                     _leave(surveyor, f"{tag}-k_")
             _stop(board, surveyor, tag)
-            played.append(surveyor.survey(run))
+            played.append(Played(surveyor.survey(run), (now, now)))
         finally:
             if alone(sequence):
                 run("docker node update --availability active m1")
@@ -113,13 +125,15 @@ class Duel:
         return played
 
 
-def _differences(
-    names: list[str], ours: list[Outcome], theirs: list[Outcome], known: Callable[[Difference], Meant | None]
-) -> Iterator[Difference]:
+def _differences(names: list[str], ours: list[Played], theirs: list[Played], sequence: str) -> Iterator[Difference]:
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
+    parted: list[tuple[str, Meant]] = []
     for name, left, right in zip(names, ours, theirs, strict=True):
-        found = [replace(each, place=name + each.place[1:]) for each in compare.differences(0, left, right)]
-        entries = {each: known(each) for each in found}
+        differing = compare.differences(0, left.outcome, right.outcome)
+        found = [replace(each, place=name + each.place[1:]) for each in differing]
+        found = [each for each in found if not any(partings.follows(each, *parting) for parting in parted)]
+        parted += partings.parted(left.around, right.around)
+        entries = {each: meant(each, sequence) for each in found}
         if any(each is not None and each.ends for each in entries.values()):
             return
         new = [each for each, entry in entries.items() if entry is None]
@@ -143,13 +157,13 @@ def _settle(board: Board, tag: str) -> None:
         pause(LOOK_S)
 
 
-def _stop(board: Board, surveyor: Surveyor, tag: str) -> None:
+def _stop(board: Board, surveyor: Surveyor, tag: str) -> Snapshot:
     """Wait for the end of containers whose task is over: dockerd forgets a task before its container has stopped."""
     end = time.monotonic() + SETTLED_S
-    while time.monotonic() < end:
+    while True:
         services, tasks = board.read(tag)
-        if not settling.lingering(services, tasks, surveyor.containers()):
-            return
+        if not settling.lingering(services, tasks, surveyor.containers()) or time.monotonic() > end:
+            return services, tasks
         pause(LOOK_S)
 
 

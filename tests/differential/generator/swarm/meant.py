@@ -16,8 +16,7 @@ _SPREAD = "a spread over anything but labels changes nothing, and managers of an
 _ONCE = "a port on several addresses of the host counts once"
 _INGRESS = "the ingress network is a /16"
 _GIVEN_UP = r"{'Err': (?!None)[^{}]*(?:{}[^{}]*)?'State': '(?:failed|rejected)'[^{}]*(?:{}[^{}]*)?'wanted': 'shutdown'}"
-_DONE = r"{[^{}]*'JobIteration': {[^{}]*}[^{}]*'State': 'complete'[^{}]*(?:{}[^{}]*)?}"
-_FAILED_JOB = r"{'Err': (?!None)[^{}]*'JobIteration': {[^{}]*}[^{}]*'State': '(?:failed|rejected)'[^{}]*(?:{}[^{}]*)?}"
+_RUN = r"{[^{}]*'JobIteration': {[^{}]*}[^{}]*(?:{}[^{}]*)?}"
 _ENDED = r"{'Err': None[^{}]*'State': 'complete'[^{}]*(?:{}[^{}]*)?}"
 _REPLACED = r"{'Err': None[^{}]*'State': 'shutdown'[^{}]*{}[^{}]*'wanted': 'shutdown'}"
 _RUNS = r"{'Err': None[^{}]*{}[^{}]*'wanted': 'running'}"
@@ -182,14 +181,8 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r"end\.json/tasks/[^/]*",
         "the history of a job has an end, as that of any service; dockerd keeps all runs",
-        rf"\[({_DONE}, ){{1,2}}{_DONE}\]",
-        rf"\[({_DONE}, ){{2,}}{_DONE}\]",
-    ),
-    Meant(
-        r"end\.json/tasks/[^/]*",
-        "the history of a job has an end, as that of any service; dockerd keeps all runs",
-        rf"\[({_FAILED_JOB}, ){{1,2}}{{(?!.*}}, {{).*}}\]",
-        rf"\[({_FAILED_JOB}, ){{2,}}{{(?!.*}}, {{).*}}\]",
+        rf"\[({_RUN}, ){{4}}{_RUN}\]",
+        rf"\[({_RUN}, ){{5,}}{_RUN}\]",
     ),
     Meant(
         r"end\.json/containers/.*/HostConfig/Mounts/\d/VolumeOptions/(Labels|DriverConfig)",
@@ -537,17 +530,6 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
             Meant(r"end\.json/tasks/.*/(State|wanted)", _PROVEN, "'running'", "'shutdown'"),
             Meant(r"end\.json/tasks/.*/Message", _PROVEN, "'started'", "'shutdown'"),
             Meant(r"end\.json/tasks/.*/code", _PROVEN, "0", "137"),
-        ),
-    ),
-    (
-        r"--restart-condition none[^$]*\$N[\s\S]*service update",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "an update pauses before the next slot; dockerd may begin one more before it has noticed the failure",
-                rf"\[({_GIVEN_UP}|{_ENDED})\]",
-                rf"\[({_GIVEN_UP}|{_ENDED}), {_GIVEN_UP}\]",
-            ),
         ),
     ),
     (

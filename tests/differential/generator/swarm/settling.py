@@ -6,14 +6,14 @@ import json
 from typing import Any
 
 _OVER = {"complete", "failed", "shutdown", "rejected", "orphaned", "remove"}
-_BUSY = {"updating", "rollback_started"}
+BUSY = {"updating", "rollback_started"}
 SECOND_NS = 10**9
 Rows = list[dict[str, Any]]
 
 
 def restless(services: Rows, tasks: Rows) -> bool:
     """Whether something is still to come: an update goes on, or a task is on its way to its state."""
-    if any((each.get("UpdateStatus") or {}).get("State") in _BUSY for each in services):
+    if any((each.get("UpdateStatus") or {}).get("State") in BUSY for each in services):
         return True
     return any(map(_moves, tasks))
 

@@ -1,0 +1,126 @@
+"""Moments at which the two swarms treat a service differently on purpose, each with its reason. Pure.
+
+Such a moment shows in many places later. So it is recognised by what a command did in both swarms, and excuses later
+differences of this service alone.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from tests.differential.compare import Difference
+from tests.differential.generator.entry import Meant
+from tests.differential.generator.swarm.settling import BUSY, Rows
+
+Snapshot = tuple[Rows, Rows]
+"""The services of a sequence and their tasks, at rest."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """What a command did to a service in one swarm."""
+
+    before: dict[str, Any]
+    after: dict[str, Any]
+    slots: int
+    """So many slots got new tasks."""
+
+    @property
+    def state(self) -> str:
+        return _state(self.after)
+
+    def changed(self, *path: str) -> bool:
+        """Whether this part of the spec is another now."""
+        old, new = self.before["Spec"], self.after["Spec"]
+        for key in path:
+            old, new = (old or {}).get(key), (new or {}).get(key)
+        return bool(old != new)
+
+
+@dataclass(frozen=True)
+class Parting:
+    """`seen` is given shoald's change and dockerd's. `follows` has the reason, and the places that may differ then."""
+
+    seen: Callable[[Change, Change], bool]
+    follows: Meant
+
+
+def _state(service: dict[str, Any]) -> str:
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
+
+
+def _same_spec_again(ours: Change, theirs: Change) -> bool:
+    forgotten = [each.after.get("PreviousSpec") == each.after["Spec"] for each in (ours, theirs)]
+    return _state(ours.before) in BUSY and not ours.changed() and forgotten == [False, True]
+
+
+def _failure_noticed_later(ours: Change, theirs: Change) -> bool:
+    failed = ours.state == "paused" or ours.state.startswith("rollback")
+    return failed and ours.state == theirs.state and 0 < ours.slots < theirs.slots
+
+
+def _ports_beside_placement(ours: Change, theirs: Change) -> bool:
+    both = theirs.changed("EndpointSpec") and theirs.changed("TaskTemplate", "Placement")
+    return both and ours.slots > 0 and not theirs.slots
+
+
+def _nothing_new_in_tasks(ours: Change, theirs: Change) -> bool:
+    old, new = (_bare(each["Spec"].get("TaskTemplate")) for each in (theirs.before, theirs.after))
+    return old == new and theirs.changed("TaskTemplate") and theirs.slots > 0 and not ours.slots
+
+
+def _bare(value: Any) -> Any:
+    """Without fields that are empty or 0: the docker CLI writes some of these out."""
+    if not isinstance(value, dict):
+        return value
+    return {key: inner for key, each in value.items() if (inner := _bare(each))}
+
+
+_OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
+"""All but specs and the answers to changes."""
+PARTINGS = (
+    Parting(
+        _same_spec_again,
+        Meant(
+            rf"{_OF_TASKS}|(end\.json/services|service inspect\.json)/.*",
+            "the same spec again leaves an update as it is; dockerd forgets the version before",
+        ),
+    ),
+    Parting(
+        _failure_noticed_later,
+        Meant(_OF_TASKS, "a failing update ends before the next slot; dockerd may begin more before it has noticed"),
+    ),
+    Parting(_nothing_new_in_tasks, Meant(_OF_TASKS, "an update that changes nothing in a task replaces none")),
+    Parting(
+        _ports_beside_placement,
+        Meant(_OF_TASKS, "new ports are served; dockerd keeps the old tasks if their placement changes, too"),
+    ),
+)
+
+
+def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> Iterator[tuple[str, Meant]]:
+    """The names of services that a command has parted, with the entries. Of each swarm: before and after."""
+    others = _changes(*theirs)
+    for name, change in _changes(*ours).items():
+        yield from ((name, each.follows) for each in PARTINGS if name in others and each.seen(change, others[name]))
+
+
+def follows(found: Difference, service: str, entry: Meant) -> bool:
+    """Whether the difference may follow from the parting of a service. Texts of lists may not name their services."""
+    named = re.search(rf"[/.]{re.escape(service)}\b", found.place)
+    return entry.covers(found) and (bool(named) or not found.place.startswith("end."))
+
+
+def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
+    services, known = {each["ID"]: each for each in before[0]}, {task["ID"] for task in before[1]}
+    new = [task for task in after[1] if task["ID"] not in known]
+    return {
+        each["Spec"]["Name"]: Change(
+            services[each["ID"]], each, len({task.get("Slot") for task in new if task["ServiceID"] == each["ID"]})
+        )
+        for each in after[0]
+        if each["ID"] in services
+    }
