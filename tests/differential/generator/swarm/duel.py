@@ -25,7 +25,7 @@ from tests.differential.generator.swarm.board import Board, pause
 from tests.differential.generator.swarm.draw import alone
 from tests.differential.generator.swarm.meant import meant
 from tests.differential.generator.swarm.partings import Snapshot
-from tests.differential.generator.swarm.survey import Surveyor
+from tests.differential.generator.swarm.survey import Surveyor, progress
 from tests.differential.run import Engine, run_step
 
 SETTLED_S = 90.0
@@ -43,6 +43,11 @@ _IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)",
 _SLOT = re.compile(r"(?<=\w)\.\d+(?= )")
 _NOWHERE = re.compile(r"^\S+ +(\\_ )?\S+ +\S+ +Shutdown +(New|Pending|Shutdown) .*\n?", re.MULTILINE)
 _LOOKS = {"ls", "ps", "inspect", "services", "logs"}
+_SHOWN = (
+    ("service inspect", r"end\.json/services/.*"),
+    (r"(\w+ )?ps|service (ls|logs)|stack services", r"end\.json/tasks/[^/]*(/\d+/(State|wanted))?"),
+)
+"""Commands, and the places of a survey that these commands show."""
 
 
 @dataclass(frozen=True)
@@ -129,9 +134,10 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], seq
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
     parted: list[tuple[str, Meant]] = []
     for name, left, right in zip(names, ours, theirs, strict=True):
-        differing = compare.differences(0, left.outcome, right.outcome)
-        found = [replace(each, place=name + each.place[1:]) for each in differing]
+        found = _between(name, left.outcome, right.outcome)
         found = [each for each in found if not any(partings.follows(each, *parting) for parting in parted)]
+        if found and _shows_what_is_meant(name, left.around[1], right.around[1], sequence):
+            continue
         parted += partings.parted(left.around, right.around)
         entries = {each: meant(each, sequence) for each in found}
         if any(each is not None and each.ends for each in entries.values()):
@@ -140,6 +146,19 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], seq
         yield from new
         if any(".json" not in each.place for each in new):
             return
+
+
+def _between(name: str, ours: Outcome, theirs: Outcome) -> list[Difference]:
+    return [replace(each, place=name + each.place[1:]) for each in compare.differences(0, ours, theirs)]
+
+
+def _shows_what_is_meant(command: str, ours: Snapshot, theirs: Snapshot, sequence: str) -> bool:
+    """Whether a command shows updates or tasks, and these differ at this moment, in listed ways alone."""
+    shown = next((place for commands, place in _SHOWN if re.fullmatch(commands, command)), None)
+    if shown is None:
+        return False
+    found = [each for each in _between("end", progress(*ours), progress(*theirs)) if re.fullmatch(shown, each.place)]
+    return bool(found) and all(meant(each, sequence) for each in found)
 
 
 def _settle(board: Board, tag: str) -> None:

@@ -137,6 +137,14 @@ class Surveyor:
         ask(self._engine.socket, method, f"/v{self._engine.version}{path}")
 
 
+def progress(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> Outcome:
+    """The parts of a survey that say how far updates and tasks have come."""
+    tasks = sorted(tasks, key=lambda each: (each["CreatedAt"], each["ID"]))
+    names = {each["ID"]: str(each["Spec"]["Name"]) for each in services}
+    updates = {names[each["ID"]]: {"update": _service(each)["update"]} for each in services}
+    return Outcome(0, json.dumps({"services": updates, "tasks": _by_place(tasks, places(tasks, names))}), "")
+
+
 def named(text: str, known: dict[str, str]) -> str:
     """The text with what each address belongs to. Of several in a row, each engine may have given the lower ones to
     others: they are sorted anew."""
