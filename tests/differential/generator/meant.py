@@ -264,13 +264,15 @@ def meant(found: Difference, more: tuple[Meant, ...] = ()) -> Meant | None:
 
 
 def _without_warnings(found: Difference) -> Difference:
-    """Without the warnings that both engines give: they explain nothing."""
+    """Without the warnings that both engines give, and without all warnings beside a refusal: they explain nothing."""
     ours, theirs = (value.splitlines(keepends=True) for value in (found.shoald, found.dockerd))
-    both = {line for line in ours if line.startswith("WARNING: ")} & {*theirs}
+    refused = "Error response from daemon" in found.shoald + found.dockerd
+    said = {*ours, *theirs} if refused else {*ours} & {*theirs}
+    warnings = {line for line in said if line.startswith("WARNING: ")}
     return replace(
         found,
-        shoald="".join(line for line in ours if line not in both),
-        dockerd="".join(line for line in theirs if line not in both),
+        shoald="".join(line for line in ours if line not in warnings),
+        dockerd="".join(line for line in theirs if line not in warnings),
     )
 
 

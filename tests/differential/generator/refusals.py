@@ -8,6 +8,13 @@ _FAILED = (
     r"([^\n]*\n)*"
     r"[^\n]*failed to create task for container: failed to create shim task: OCI runtime create failed: .*"
 )
+_TAKEN = r"\n?"
+_NOT_YET = (
+    rf"{_TAKEN}|{_FAILED}|.*(failed to set up container networking|failed to initialize logging driver|failed to join "
+    r"\w+ namespace|joining network namespace|Cannot link to a non running container|error gathering device "
+    r"information|error while mounting volume|unable to find (user|group)|but it is not a shared)\b.*"
+)
+"""dockerd has made the container. Its start is still to come, or has failed, maybe for another fault."""
 
 REFUSALS: tuple[Meant, ...] = (
     Meant(
@@ -37,7 +44,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create|update)\.err",
         "refused on every kernel",
         r".*Range of blkio weight is from 10 to 1000.*",
-        r".*(Weight discarded|Duplicate mount point).*|\n?",
+        rf"{_NOT_YET}|.*Duplicate mount point.*",
         ends=True,
     ),
     Meant(
@@ -50,7 +57,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create)\.err",
         "refused before there is a container; with dockerd its start fails",
         r".*(max-file cannot be less than 1\b|invalid value for max-size: ).*",
-        r"(WARNING: [^\n]*\n)*\n?|.*(failed to initialize logging driver|Cannot link to a non running container): .*",
+        _NOT_YET,
         ends=True,
     ),
     Meant(
@@ -63,7 +70,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create)\.err",
         "a name is missing, so there is no container; with dockerd its start fails",
         r".*invalid IPC mode: container:\W.*",
-        r"(WARNING: [^\n]*\n)*\n?|.*failed to join IPC namespace: invalid name or ID supplied: \"\".*",
+        _NOT_YET,
         ends=True,
     ),
     Meant(
@@ -89,7 +96,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create)\.err",
         "refused at once, not by the start",
         r".*nvalid tmpfs option.*",
-        r"(WARNING: [^\n]*\n)*\n?|.*nvalid tmpfs option.*",
+        rf"{_NOT_YET}|.*nvalid tmpfs option.*",
         ends=True,
     ),
     Meant(r"(run|create)\.err", "a hostname has 64 bytes at most", r".*invalid hostname format.*", ends=True),
@@ -109,7 +116,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"network connect\.err",
         "a network that is not there is told at once, not by the next start",
         r".*network .* not found\n?",
-        r"\n?",
+        _TAKEN,
         ends=True,
     ),
     Meant(
@@ -129,28 +136,21 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create)\.err",
         "the docker CLI takes `a:` for a drive of Windows, and such a path can't be",
         r".*'a:/data' mount path must be absolute.*",
-        rf"(WARNING: [^\n]*\n)*\n?|{_FAILED}",
+        _NOT_YET,
         ends=True,
     ),
     Meant(
         r"(run|start)\.err",
         "a domain of one's own changes nothing on the host",
-        r"\n?",
+        _TAKEN,
         r'.*sysctl "kernel.domainname" is not in a separate kernel namespace.*',
         ends=True,
     ),
     Meant(
-        r"run\.err",
+        r"(run|create)\.err",
         "a setting of the host's namespace is refused at once, not by the start",
         r".*sysctl '.*' is not allowed in the host's \w+ namespace.*",
-        r'.*sysctl ".*" (is )?not allowed in (the hosts|host) \w+ namespace.*|.*error looking up volume plugin .*',
-        ends=True,
-    ),
-    Meant(
-        r"create\.err",
-        "a setting of the host's namespace is refused at once, not by the start",
-        r".*sysctl '.*' is not allowed in the host's \w+ namespace.*",
-        r"(WARNING: [^\n]*\n)*\n?",
+        rf"{_NOT_YET}|.*error looking up volume plugin .*",
         ends=True,
     ),
     Meant(
@@ -228,7 +228,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"(run|create)\.err",
         "a volume over a file is refused at once; by dockerd's start, if the volume has content",
         r".*over existing file, file exists /etc/hosts\W.*",
-        rf"(WARNING: [^\n]*\n)*\n?|{_FAILED}",
+        _NOT_YET,
         ends=True,
     ),
     Meant(
@@ -238,17 +238,10 @@ REFUSALS: tuple[Meant, ...] = (
         r".*could not get container for : invalid name.*",
     ),
     Meant(
-        r"run\.err",
-        "refused at once, not by the start",
-        r".*No such container: .*",
-        r".*(joining network namespace of container|failed to join \w+ namespace): No such container: .*",
-        ends=True,
-    ),
-    Meant(
-        r"create\.err",
-        "a network of a container that is not there is refused at once, not by the start",
-        r"Error response from daemon: No such container: \S+\n?",
-        r"\n?",
+        r"(run|create)\.err",
+        "a namespace of a container that is not there is refused at once, not by the start",
+        r".*Error response from daemon: No such container: .*",
+        _NOT_YET,
         ends=True,
     ),
     Meant(
@@ -286,7 +279,7 @@ REFUSALS: tuple[Meant, ...] = (
         r"update\.err",
         "what the kernel refuses is told",
         r".*writing file `cpu\.rt_period_us`: Invalid argument.*",
-        r"\n?",
+        _TAKEN,
         ends=True,
     ),
     Meant(
@@ -304,7 +297,7 @@ REFUSALS: tuple[Meant, ...] = (
     Meant(
         r"(run|create)\.err",
         "`--volumes-from` leaves out a tmpfs however it was made; dockerd looks for a volume of that name",
-        r"(WARNING: [^\n]*\n)*\n?",
+        _TAKEN,
         r".*get: no such volume.*",
         ends=True,
     ),

@@ -88,13 +88,13 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r"end\.json/services/.*/Placement/Preferences(/\d)?",
         _SPREAD,
-        dockerd=".*'node\\.role'.*",
+        dockerd=r".*'SpreadDescriptor': '(node\.role)?'.*",
     ),
     Meant(
         r"service inspect\.out",
         _SPREAD,
         r"(?!.*Preferences:).*",
-        r".*Preferences: +\[spread=node\.role\]\n.*",
+        r".*Preferences: +\[spread=(node\.role)?\]\n.*",
     ),
     Meant(
         r"end\.json/tasks/.*",
@@ -273,6 +273,13 @@ MEANT: tuple[Meant, ...] = (
         "'complete'",
     ),
     Meant(
+        r"service create\.err",
+        "an isolation that there is not is refused; dockerd takes the default in its place",
+        r".*ContainerSpec\.Isolation is not supported by this engine\s*",
+        r"\s*",
+        ends=True,
+    ),
+    Meant(
         r"service logs\.err",
         "who asks for a log that can't be read hears so",
         r"\s*error from daemon in stream: .*configured logging driver does not support reading\s*",
@@ -361,6 +368,17 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
             Meant(
                 r"end\.json/(containers|sees)/.*",
                 "the old container is there until the new one is healthy; which of the two is compared is chance",
+            ),
+        ),
+    ),
+    (
+        r"--(?:config|secret) source=([^,]+),\S*mode=[\s\S]*-add (source=)?\1",
+        (
+            Meant(
+                r"end\.json/sees/.*/files/.*",
+                "a config or secret at two places has owner and mode of each; dockerd has a single file for both",
+                "'regular file .*'",
+                "'regular file .*'",
             ),
         ),
     ),
