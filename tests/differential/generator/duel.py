@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from urllib.parse import quote
@@ -27,6 +27,7 @@ from tests.differential.generator.survey import LOOK, Surveyor, members_by_name,
 from tests.differential.run import Engine, run_program
 
 TAG = "gen"
+TRIES = 3
 
 
 def read_help(engine: Engine) -> Help:
@@ -43,6 +44,17 @@ def kind(found: Difference) -> str:
     return " | ".join((place, *values))
 
 
+def every_time(play: Callable[[], list[Difference]]) -> list[Difference]:
+    """The differences whose kinds show in each of `TRIES` plays."""
+    found = play()
+    for _ in range(TRIES - 1):
+        if not found:
+            break
+        again = {kind(each) for each in play()}
+        found = [each for each in found if kind(each) in again]
+    return found
+
+
 @dataclass(frozen=True)
 class Duel:
     """Two engines that nobody else uses."""
@@ -52,13 +64,9 @@ class Duel:
     surveyors: dict[Engine, Surveyor]
 
     def play(self, sequence: Sequence) -> list[Difference]:
-        """What is not meant, with places that begin with a command's name or `end`; each shows twice in a row, for
+        """What is not meant, with places that begin with a command's name or `end`; each shows every time, for
         dockerd answers some requests before it has done what they ask for."""
-        first = self.once(sequence)
-        if not first:
-            return []
-        again = {kind(each) for each in self.once(sequence)}
-        found = [each for each in first if kind(each) in again]
+        found = every_time(lambda: self.once(sequence))
         if found and self.surveyors[self.dockerd].counts_removed():
             # Now and then dockerd goes on counting a container that it has removed, until the daemon ends.
             found = [each for each in found if not _COUNTS.match(each.place)]

@@ -79,7 +79,18 @@ REFUSALS: tuple[Meant, ...] = (
         r".*failed to bind host port for \S+/sctp: protocol not supported\.\n+",
         r".*error starting userland proxy: failed to listen on \S+: protocol not supported\.\n+",
     ),
-    Meant(r"exec\.(err|out)", "the words are crun's", r"OCI runtime exec failed: .*", r"OCI runtime exec failed: .*"),
+    Meant(
+        r"exec\.(err|out)|end\.json/sees/.*/refused/runtime",
+        "the words are crun's",
+        r"['\"]?OCI runtime exec failed: .*",
+        r"['\"]?OCI runtime exec failed: .*",
+    ),
+    Meant(
+        r"exec\.(err|out)|end\.json/sees/.*/refused",
+        "a restart by SIGKILL leaves a process; dockerd may kill the new one, too, and calls the container running",
+        dockerd=r".*error starting setns process: fork/exec /proc/self/exe: no such file or directory.*",
+        ends=True,
+    ),
     Meant(
         r"volume create\.err",
         "dockerd names one of two by chance",

@@ -98,7 +98,8 @@ class Surveyor:
         if made.status != 201:
             return f"== refused\n{made.value['message']}"
         frames = self._ask("POST", f"/exec/{made.value['Id']}/start", {"Detach": False}).body
-        return b"".join(payload for _, payload in Deframer().receive_data(frames)).decode(errors="backslashreplace")
+        told = b"".join(payload for _, payload in Deframer().receive_data(frames)).decode(errors="backslashreplace")
+        return f"== refused\nruntime\t{told}" if told.startswith("OCI runtime") else told
 
     def survey(self, since: float) -> Outcome:
         """All objects, what running containers see, and the events since then."""

@@ -18,7 +18,7 @@ from tests.differential import compare
 from tests.differential.arena import NEWEST
 from tests.differential.compare import Difference, Outcome
 from tests.differential.generator import sequence as drawn
-from tests.differential.generator.duel import SHORT_LIVED, kind
+from tests.differential.generator.duel import SHORT_LIVED, TRIES, every_time
 from tests.differential.generator.meant import Meant
 from tests.differential.generator.swarm import partings, settling
 from tests.differential.generator.swarm.board import Board, pause
@@ -35,7 +35,6 @@ STUCK_S = 20.0
 """An update that is only watched is silent for half of this time. After all of it nothing more will come: its next task
 has no node, or it is one of dockerd's rollbacks that never end."""
 LOOK_S = 0.5
-TRIES = 3
 _ACCIDENT = "Pool overlaps with other one on this address space"
 """dockerd's node refuses a new network in the place of another one that it has not left yet."""
 _IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)", re.MULTILINE)
@@ -70,13 +69,7 @@ class Duel:
     def play(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
         """What is not meant, and shows each time. Some things go by chance in both: the CLI sorts a service's networks
         by their identities."""
-        found = self.once(sequence, tag)
-        for _ in range(TRIES - 1):
-            if not found:
-                break
-            again = {kind(each) for each in self.once(sequence, tag)}
-            found = [each for each in found if kind(each) in again]
-        return found
+        return every_time(lambda: self.once(sequence, tag))
 
     def once(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
         """As `play`, with what differed by chance."""
