@@ -40,11 +40,12 @@ _ACCIDENT = "Pool overlaps with other one on this address space"
 _IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)", re.MULTILINE)
 """The first column of a list."""
 _SLOT = re.compile(r"(?<=\w)\.\d+(?= )")
-_NOWHERE = re.compile(r"^\S+ +(\\_ )?\S+ +\S+ +Shutdown +(New|Pending|Shutdown) .*\n?", re.MULTILINE)
 _LOOKS = {"ls", "ps", "inspect", "services", "logs"}
 _SHOWN = (
     ("service inspect", r"end\.json/services/.*"),
-    (r"(\w+ )?ps|service (ls|logs)|stack services", r"end\.json/tasks/[^/]*(/\d+/(State|wanted))?"),
+    (r"(service|stack|node) ps", r"end\.json/(waited|tasks/[^/]*(/\d+/(State|wanted|Err|ports/Ports))?)"),
+    (r"ps|service logs", r"end\.json/(waited|tasks/[^/]*(/\d+/(State|wanted))?)"),
+    (r"service ls|stack services", r"end\.json/tasks/[^/]*(/\d+/(State|wanted))?"),
 )
 """Commands, and the places of a survey that these commands show."""
 
@@ -103,8 +104,7 @@ class Duel:
                 mixed = command.verb[0] in ("stack", "ps") or {"logs", "ps"} & {*command.verb}
                 text = _IDENTITY.sub("<swarm-id>", outcome.out)
                 if "ps" in command.verb and command.verb[0] in ("service", "stack"):
-                    # Which slot an update begins with is chance, and dockerd remembers tasks that never had a node.
-                    text = _SLOT.sub(".(slot)", _NOWHERE.sub("", text))
+                    text = _SLOT.sub(".(slot)", text)  # which slot an update begins with is chance
                 lines = sorted(text.splitlines()) if mixed else [text]
                 before = now
                 if not _LOOKS & {*command.verb}:

@@ -12,6 +12,8 @@ from tests.differential.generator import meant as single
 from tests.differential.generator.entry import Meant
 
 _CODE = re.compile(r"rpc error: code = \w+ desc = ")
+_INSPECTED = re.compile(r"^service inspect\.json/\d+")
+"""An inspected service may differ as the stored one at the end."""
 _SPREAD = "a spread over anything but labels changes nothing, and managers of an earlier release fail on it"
 _ONCE = "a port on several addresses of the host counts once"
 _INGRESS = "the ingress network is a /16"
@@ -122,7 +124,7 @@ MEANT: tuple[Meant, ...] = (
     ),
     Meant(r"end\.json/containers/.*/Config/Healthcheck", "an empty health check is none", r"\(absent\)", "{}"),
     Meant(r"end\.json/tasks/.*/ports/Ports", _ONCE, dockerd=r"\[({.*}), \1\]"),
-    Meant(r"(service|stack) ps\.out", _ONCE, dockerd=r".*(\*:\d+->\d+/\w+),\1.*"),
+    Meant(r"end\.json/waited", "a task that never had a node is forgotten with its version", dockerd=r"[1-9]\d*"),
     Meant(r"service inspect\.json/.*/VirtualIPs/\d/Addr", "each swarm has subnets of its own"),
     Meant(
         r"node ls\.out",
@@ -155,19 +157,13 @@ MEANT: tuple[Meant, ...] = (
         rf"\[({_REPLACED}, ){{2,}}{_RUNS}\]",
     ),
     Meant(
-        r"end\.json/tasks/.*/Err|(service|stack) ps\.out",
+        r"end\.json/tasks/.*/Err",
         "the words are crun's",
         r".*OCI runtime create failed: .*",
         r".*OCI runtime create failed: runc .*",
     ),
     Meant(
-        r"node ps\.out",
-        "the words are crun's",
-        r"(\S+ \"starting container failed: OC…\"\s*)+",
-        r"(\S+ \"starting container failed: fa…\"\s*)+",
-    ),
-    Meant(
-        r"end\.json/tasks/.*/Err|(service|stack) ps\.out",
+        r"end\.json/tasks/.*/Err",
         "a task without its image tells why it could not be pulled",
         r".*No such image: \S+ \(.*",
         r".*No such image: [^ '\"]+['\"].*",
@@ -561,7 +557,8 @@ def meant(found: Difference, sequence: str = "") -> Meant | None:
     if plain.shoald.lower() == plain.dockerd.lower():  # and releases begin the same errors with a capital, or not
         return _PARTS
     entries = chain(MEANT, *(entries for found_in, entries in WITHIN if re.search(found_in, sequence)))
-    return next((each for each in entries if each.covers(plain)), None) or _seen(plain)
+    stored = replace(plain, place=_INSPECTED.sub("end.json/services/(inspected)", plain.place))
+    return next((each for each in entries if each.covers(plain) or each.covers(stored)), None) or _seen(plain)
 
 
 def unlisted(task: dict[str, Any]) -> bool:

@@ -142,7 +142,8 @@ def progress(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> Out
     tasks = sorted(tasks, key=lambda each: (each["CreatedAt"], each["ID"]))
     names = {each["ID"]: str(each["Spec"]["Name"]) for each in services}
     updates = {names[each["ID"]]: {"update": _service(each)["update"]} for each in services}
-    return Outcome(0, json.dumps({"services": updates, "tasks": _by_place(tasks, places(tasks, names))}), "")
+    by_place = _by_place(tasks, places(tasks, names))
+    return Outcome(0, json.dumps({"services": updates, "tasks": by_place, "waited": sum(map(unlisted, tasks))}), "")
 
 
 def named(text: str, known: dict[str, str]) -> str:
