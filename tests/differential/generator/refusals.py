@@ -21,7 +21,6 @@ REFUSALS: tuple[Meant, ...] = (
         r"in vain\.out",
         "a container that can't be made leaves no volume",
         r"|\d+ made, 0 left",
-        r"\d+ made.*",
         ends=True,
     ),
     Meant(

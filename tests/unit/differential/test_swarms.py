@@ -119,7 +119,7 @@ def test_the_summary_names_the_longest_range_without_a_difference() -> None:
 
 def _swarm(state: str, slots: int, spec: dict[str, Any], previous: dict[str, Any] | None = None) -> Snapshot:
     service = {"ID": "s1", "Spec": spec, "PreviousSpec": previous, "UpdateStatus": {"State": state}}
-    return [service], [{"ID": f"{state}{slot}", "ServiceID": "s1", "Slot": slot} for slot in range(slots)]
+    return [service], [_task("running", "running") | {"ID": f"{state}{slot}", "Slot": slot} for slot in range(slots)]
 
 
 def test_a_failure_that_dockerd_notices_later_excuses_the_tasks_of_its_service_alone() -> None:

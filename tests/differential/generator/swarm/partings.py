@@ -7,12 +7,13 @@ differences of this service alone.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
 from tests.differential.compare import Difference
 from tests.differential.generator.entry import Meant
+from tests.differential.generator.swarm.meant import unlisted
 from tests.differential.generator.swarm.settling import BUSY, Rows
 
 Snapshot = tuple[Rows, Rows]
@@ -27,6 +28,8 @@ class Change:
     after: dict[str, Any]
     slots: int
     """So many slots got new tasks."""
+    held: bool
+    """A task may not start yet, in a slot whose earlier task was given up before it had a node."""
 
     @property
     def state(self) -> str:
@@ -72,6 +75,10 @@ def _nothing_new_in_tasks(ours: Change, theirs: Change) -> bool:
     return old == new and theirs.changed("TaskTemplate") and theirs.slots > 0 and not ours.slots
 
 
+def _waits_for_nobody(ours: Change, theirs: Change) -> bool:
+    return theirs.held and not ours.held
+
+
 def _bare(value: Any) -> Any:
     """Without fields that are empty or 0: the docker CLI writes some of these out."""
     if not isinstance(value, dict):
@@ -95,6 +102,10 @@ PARTINGS = (
     ),
     Parting(_nothing_new_in_tasks, Meant(_OF_TASKS, "an update that changes nothing in a task replaces none")),
     Parting(
+        _waits_for_nobody,
+        Meant(_OF_TASKS, "no task waits for the end of another that never had a node; dockerd's does, for a minute"),
+    ),
+    Parting(
         _ports_beside_placement,
         Meant(_OF_TASKS, "new ports are served; dockerd keeps the old tasks if their placement changes, too"),
     ),
@@ -116,11 +127,15 @@ def follows(found: Difference, service: str, entry: Meant) -> bool:
 
 def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
     services, known = {each["ID"]: each for each in before[0]}, {task["ID"] for task in before[1]}
-    new = [task for task in after[1] if task["ID"] not in known]
-    return {
-        each["Spec"]["Name"]: Change(
-            services[each["ID"]], each, len({task.get("Slot") for task in new if task["ServiceID"] == each["ID"]})
-        )
-        for each in after[0]
-        if each["ID"] in services
-    }
+
+    def change(service: dict[str, Any]) -> Change:
+        tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
+        new = _slots(task for task in tasks if task["ID"] not in known)
+        held = _slots(task for task in tasks if task["DesiredState"] == "ready") & _slots(filter(unlisted, tasks))
+        return Change(services[service["ID"]], service, len(new), bool(held))
+
+    return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
+
+
+def _slots(tasks: Iterable[dict[str, Any]]) -> set[int]:
+    return {task.get("Slot", 0) for task in tasks}
