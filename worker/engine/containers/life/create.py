@@ -66,11 +66,9 @@ class Creator:
         if not body.image:
             raise InvalidArgument("No image specified: Image is empty")
         host, warnings = await self._settings(body)
-        warnings = [*options.warnings, *warnings]
         image = await self._image(body.image, options.platform, warnings)
+        warnings += options.warnings
         config = merge_config(body, image.config if options.image_volumes else {**image.config, "Volumes": None})
-        if host.port_bindings and host.network_mode == "host":
-            warnings.append("Published ports are discarded when using host network mode")
         if config.domainname and host.uts_mode == "host":
             warnings.append("Domainname is discarded: with the UTS mode host, the container has the host's names")
         endpoints = _endpoints(body, host)
@@ -98,8 +96,8 @@ class Creator:
             return await self._create(record, image, options, warnings)
 
     async def _settings(self, body: CreateBody) -> tuple[HostConfig, list[str]]:
-        """The host configuration with all defaults, and warnings. Raises InvalidArgument for settings that can't be,
-        whatever else is on this host."""
+        """The host configuration with all defaults, and warnings in dockerd's order. Raises InvalidArgument for
+        settings that can't be, whatever else is on this host."""
         kit, host = self._kit, body.host_config
         agree(body, host)
         check_isolation(host)
@@ -113,6 +111,10 @@ class Creator:
         host.cgroupns_mode = host.cgroupns_mode or ("private" if kit.host.cgroup_version == 2 else "host")
         if kit.remap.home is not None and host.userns_mode != "host":
             _check_remapped(host)
+        asked = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
+        warnings += spec.warnings(replace(resources(host), throttles=asked), kit.host)
+        if host.port_bindings and host.network_mode == "host":
+            warnings.append("Published ports are discarded when using host network mode")
         return host, warnings
 
     async def _image(self, name: str, platform: str, warnings: list[str]) -> ImageView:
@@ -144,8 +146,6 @@ class Creator:
         for destination, text in (host.tmpfs or {}).items():
             check_over_proc(check_destination(destination), "")
             tmpfs_options(text)
-        asked = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
-        warnings += spec.warnings(replace(resources(host), throttles=asked), kit.host)
         if host.network_mode.startswith("container:"):  # containers of the same network namespace share the hostname
             host = self._joined(host, "network_mode")
             other = self._other(host.network_mode.removeprefix("container:")).record.config
