@@ -8,7 +8,8 @@ _FAILED = (
     r"([^\n]*\n)*"
     r"[^\n]*failed to create task for container: failed to create shim task: OCI runtime create failed: .*"
 )
-_TAKEN = r"\n?"
+_TAKEN = r"(?!.*Error response from daemon).*"
+"""No refusal. The container's program may have said something."""
 _NOT_YET = (
     rf"{_TAKEN}|{_FAILED}|.*(failed to set up container networking|failed to initialize logging driver|failed to join "
     r"\w+ namespace|joining network namespace|Cannot link to a non running container|error gathering device "
