@@ -190,6 +190,12 @@ REFUSALS: tuple[Meant, ...] = (
         r"\n?|.*memory\.memsw\.limit_in_bytes: invalid argument.*",
         ends=True,
     ),
+    Meant(
+        r"network create\.err",
+        "subnets that overlap are told in the same words, also beside a range of addresses",
+        r".*Pool overlaps with other one on this address space\s*",
+        r".*(networks have overlapping IPv4|failed to allocate gateway .*: Address already in use)\s*",
+    ),
     Meant(r"network create\.err", "one driver chooses addresses", r'.*plugin "null" not found.*'),
     Meant(r"(run|create)\.err", "the words of dockerd 28", r".*invalid isolation.*", r".*Invalid isolation.*"),
     Meant(
