@@ -9,6 +9,8 @@ from tests.differential.compare import Difference
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.refusals import REFUSALS
 
+_SEEN = r"(end\.json/sees/.*|(run|start|exec|logs)\.json)"
+"""The places of what a container sees."""
 MEANT: tuple[Meant, ...] = (
     *REFUSALS,
     Meant(r"end\.json/.*/GraphDriver/Data.*", "where an engine keeps its layers is its own affair"),
@@ -151,7 +153,7 @@ MEANT: tuple[Meant, ...] = (
     ),
     Meant(r"end\.json/containers/.*/AppArmorProfile", "a wish, also on hosts without AppArmor", "'unconfined'", "''"),
     Meant(
-        r"end\.json/sees/.*/hosts/.*",
+        rf"{_SEEN}/hosts/.*",
         "with --network host and --add-host, the names of the host's own file stay",
         r"'(m1|registry|localhost)'|\(absent\)",
         r"\(absent\)|'(localhost )?ip6-.*'",
@@ -175,7 +177,7 @@ MEANT: tuple[Meant, ...] = (
         dockerd=r".*\b32[789]\d\d\b.*",
     ),
     Meant(
-        r"end\.json/sees/.*/hosts/\(chosen\)",
+        rf"{_SEEN}/hosts/\(chosen\)",
         "a container that is linked to itself finds itself by that name",
         r"\['gen-c\d*', '<short-id>'\]",
         "'<short-id>'",
@@ -225,7 +227,7 @@ MEANT: tuple[Meant, ...] = (
         r"\[('exitCode=137 [^']*')(, \1)+\]",
     ),
     Meant(
-        r"(run|end)\.json/(.*/)?links/br-<short-id>",
+        rf"{_SEEN}/links/br-<short-id>",
         "the kernel tells a moment late that a bridge without members has no carrier",
         r"'<(BROADCAST,MULTICAST,UP,LOWER_UP|NO-CARRIER,BROADCAST,MULTICAST,UP)> .*",
         r"'<(BROADCAST,MULTICAST,UP,LOWER_UP|NO-CARRIER,BROADCAST,MULTICAST,UP)> .*",
