@@ -28,6 +28,8 @@ class Change:
     after: dict[str, Any]
     slots: int
     """So many slots got new tasks."""
+    tasks: int
+    """So many new tasks are there."""
     held: bool
     """A task may not start yet, in a slot whose earlier task was given up before it had a node."""
 
@@ -61,8 +63,11 @@ def _same_spec_again(ours: Change, theirs: Change) -> bool:
 
 
 def _failure_noticed_later(ours: Change, theirs: Change) -> bool:
-    failed = ours.state == "paused" or ours.state.startswith("rollback")
-    return failed and ours.state == theirs.state and 0 < ours.slots < theirs.slots
+    if ours.state != theirs.state or not ours.slots:
+        return False
+    if ours.state.startswith("rollback") and not ours.changed():  # the update went back by itself
+        return ours.tasks < theirs.tasks
+    return ours.state in ("paused", "rollback_paused") and ours.slots < theirs.slots
 
 
 def _ports_beside_placement(ours: Change, theirs: Change) -> bool:
@@ -98,7 +103,7 @@ PARTINGS = (
     ),
     Parting(
         _failure_noticed_later,
-        Meant(_OF_TASKS, "a failing update ends before the next slot; dockerd may begin more before it has noticed"),
+        Meant(_OF_TASKS, "a failing update ends before its next task; dockerd may begin more before it has noticed"),
     ),
     Parting(_nothing_new_in_tasks, Meant(_OF_TASKS, "an update that changes nothing in a task replaces none")),
     Parting(
@@ -130,9 +135,9 @@ def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
 
     def change(service: dict[str, Any]) -> Change:
         tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
-        new = _slots(task for task in tasks if task["ID"] not in known)
+        new = [task for task in tasks if task["ID"] not in known]
         held = _slots(task for task in tasks if task["DesiredState"] == "ready") & _slots(filter(unlisted, tasks))
-        return Change(services[service["ID"]], service, len(new), bool(held))
+        return Change(services[service["ID"]], service, len(_slots(new)), len(new), bool(held))
 
     return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
 
