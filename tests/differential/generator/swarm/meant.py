@@ -474,17 +474,6 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
         ),
     ),
     (
-        r"(busybox|shapes:\w+) (true|sh|nosuch)\b",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "a rollback of a service whose tasks have all given up is watched, too",
-                r"'(rollback_paused|update paused due to failure or early termination of task .*)'",
-                r"'rollback[_ ]completed'",
-            ),
-        ),
-    ),
-    (
         "--availability",
         (
             Meant(

@@ -30,6 +30,8 @@ class Change:
     """So many slots got new tasks."""
     tasks: int
     """So many new tasks are there."""
+    wanted: bool
+    """The service has a task that shall run."""
     held: bool
     """A task may not start yet, in a slot whose earlier task was given up before it had a node."""
 
@@ -84,6 +86,10 @@ def _waits_for_nobody(ours: Change, theirs: Change) -> bool:
     return theirs.held and not ours.held
 
 
+def _back_to_what_fails(ours: Change, theirs: Change) -> bool:
+    return (ours.state, theirs.state) == ("rollback_paused", "rollback_completed") and not theirs.wanted
+
+
 def _bare(value: Any) -> Any:
     """Without fields that are empty or 0: the docker CLI writes some of these out."""
     if not isinstance(value, dict):
@@ -111,6 +117,9 @@ PARTINGS = (
         Meant(_OF_TASKS, "no task waits for the end of another that never had a node; dockerd's does, for a minute"),
     ),
     Parting(
+        _back_to_what_fails, Meant(_OF_TASKS, "a rollback of a service whose tasks have all given up is watched, too")
+    ),
+    Parting(
         _ports_beside_placement,
         Meant(_OF_TASKS, "new ports are served; dockerd keeps the old tasks if their placement changes, too"),
     ),
@@ -136,8 +145,9 @@ def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
     def change(service: dict[str, Any]) -> Change:
         tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
         new = [task for task in tasks if task["ID"] not in known]
+        wanted = any(task["DesiredState"] == "running" for task in tasks)
         held = _slots(task for task in tasks if task["DesiredState"] == "ready") & _slots(filter(unlisted, tasks))
-        return Change(services[service["ID"]], service, len(_slots(new)), len(new), bool(held))
+        return Change(services[service["ID"]], service, len(_slots(new)), len(new), wanted, bool(held))
 
     return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
 
