@@ -40,6 +40,8 @@ _ACCIDENT = "Pool overlaps with other one on this address space"
 _IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)", re.MULTILINE)
 """The first column of a list."""
 _SLOT = re.compile(r"(?<=\w)\.\d+(?= )")
+_BROKEN_OFF = re.compile(r"^failed to (create|update) service ", re.MULTILINE)
+"""Of a stack's deployment."""
 _LOOKS = {"ls", "ps", "inspect", "services", "logs"}
 _SHOWN = (
     ("service inspect", r"end\.json/services/.*"),
@@ -106,6 +108,8 @@ class Duel:
                 if "ps" in command.verb and command.verb[0] in ("service", "stack"):
                     text = _SLOT.sub(".(slot)", text)  # which slot an update begins with is chance
                 lines = sorted(text.splitlines()) if mixed else [text]
+                if _BROKEN_OFF.search(outcome.err):
+                    lines.append("(broken off)")
                 before = now
                 if not _LOOKS & {*command.verb}:
                     _settle(board, tag)

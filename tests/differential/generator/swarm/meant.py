@@ -276,6 +276,13 @@ MEANT: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
+        r"stack deploy\.out",
+        "the docker CLI takes a stack's services in any order: which ones come before a refused one is chance",
+        r".*\(broken off\)",
+        r".*\(broken off\)",
+        ends=True,
+    ),
+    Meant(
         r"service logs\.err",
         "who asks for a log that can't be read hears so",
         r"\s*error from daemon in stream: .*configured logging driver does not support reading\s*",
