@@ -21,7 +21,6 @@ with many networks as with few. Only when the chains themselves change, one tran
 from __future__ import annotations
 
 import hashlib
-import socket
 from collections.abc import Callable, Collection, Iterable
 from functools import lru_cache
 from ipaddress import ip_network
@@ -58,8 +57,8 @@ class Family(msgspec.Struct, frozen=True):
     """The number of the protocol."""
 
 
-IPV4 = Family("ip", "ipv4_addr", socket.IPPROTO_ICMP)
-IPV6 = Family("ip6", "ipv6_addr", socket.IPPROTO_ICMPV6)
+IPV4 = Family("ip", "ipv4_addr", icmp=1)
+IPV6 = Family("ip6", "ipv6_addr", icmp=58)
 FAMILIES = (IPV4, IPV6)
 
 
