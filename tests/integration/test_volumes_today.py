@@ -131,3 +131,11 @@ def test_a_volume_has_the_images_files_for_whoever_looks_first(now: Api) -> None
     now.ok("DELETE", "/containers/late")
     assert "passwd" in now.output("ls", "/x", host={"Binds": ["left:/x"]}).split()
     assert "passwd" in now.output("ls", "/etc", host={"VolumesFrom": [data]}).split()
+
+
+def test_a_volume_over_a_file_is_refused_unless_another_mount_hides_the_file(now: Api) -> None:
+    host: dict[str, Any] = {"Binds": ["data:/etc/passwd"]}
+    refused = now("POST", "/containers/create", {"Image": "busybox", "HostConfig": host})
+    assert (refused.status, refused.message) == (400, "cannot mount volume over existing file, file exists /etc/passwd")
+    assert now("GET", "/volumes/data").status == 404
+    assert now.output("stat", "-c", "%F", "/etc/passwd", host=host | {"Tmpfs": {"/etc": ""}}) == "directory\n"
