@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 import time
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,18 @@ def group(api: Api, container: str, v1: str, v2: str) -> str:
 def knows(path: str) -> bool:
     """Whether this machine's cgroups have a file."""
     return bool(list(Path("/sys/fs/cgroup").glob(path)))
+
+
+def kept_as_soft_limit(number: int) -> str:
+    """What a cgroup shows of this soft limit. With cgroups of version 1, recent kernels take the number and drop it."""
+    if not knows("memory/memory.soft_limit_in_bytes"):
+        return str(number)
+    trial = Path(tempfile.mkdtemp(prefix="shoal-test-", dir="/sys/fs/cgroup/memory"))
+    try:
+        (trial / "memory.soft_limit_in_bytes").write_text(str(number))
+        return (trial / "memory.soft_limit_in_bytes").read_text().strip()
+    finally:
+        trial.rmdir()
 
 
 @pytest.mark.promise(
@@ -148,7 +161,7 @@ def test_limits(api: Api) -> None:
     }
     one = api.run("", host=host)
     assert group(api, one, "memory.limit_in_bytes", "memory.max") == str(64 << 20)
-    assert group(api, one, "memory.soft_limit_in_bytes", "memory.low") == str(32 << 20)
+    assert group(api, one, "memory.soft_limit_in_bytes", "memory.low") == kept_as_soft_limit(32 << 20)
     if knows("memory/memory.memsw.limit_in_bytes"):
         assert group(api, one, "memory.memsw.limit_in_bytes", "-") == str(128 << 20)
     if knows("memory/memory.swappiness"):
