@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import subprocess
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -78,6 +79,12 @@ def reached(source: Path, addresses: tuple[str, ...] = BEHIND, port: int = PORT)
         return True
 
     return netns.call(source, lambda: [answers(address) for address in addresses])
+
+
+def pinged(source: Path, addresses: tuple[str, ...]) -> list[bool]:
+    """Which addresses answer a ping from the namespace `source`."""
+    ping = ["nsenter", f"--net={source}", "busybox", "ping", "-c1", "-W2"]
+    return [not subprocess.run([*ping, each], capture_output=True, check=False).returncode for each in addresses]
 
 
 async def with_ipv6(networks: NetworkController) -> None:
@@ -223,6 +230,7 @@ def test_a_routed_network_has_published_ports_at_its_own_addresses(tmp_path: Pat
                     assert await asyncio.to_thread(reached, outside, host, 8080) == [False, False]
                     other = await networks.attach(request(tmp_path, "other"))
                     assert (await ask_from(other, own[0], 80)).endswith("hello")
+                assert await asyncio.to_thread(pinged, outside, own) == [True, True]
                 assert seen_as(socket.AF_INET, web.netns, outside, "10.99.0.2") == own[0]
                 assert seen_as(socket.AF_INET6, web.netns, outside, "fd00:99::2") == own[1]
                 await networks.disconnect(web_id, "routed")
@@ -248,6 +256,7 @@ def test_a_network_may_be_routed_in_one_family(tmp_path: Path, places: tuple[Pat
             with echo(web, 80, family=socket.AF_INET6):
                 assert await asyncio.to_thread(reached, outside, ("10.99.0.1", "fd00:99::1"), 8080) == [True, False]
                 assert await asyncio.to_thread(reached, outside, ("10.60.0.2", "fd00:60::2"), 80) == [False, True]
+            assert await asyncio.to_thread(pinged, outside, ("10.60.0.2", "fd00:60::2")) == [False, True]
 
     alone(body)
 
