@@ -75,6 +75,14 @@ def typed(host: HostConfig) -> list[MountRecord]:
     return [_of_mount(each) for each in host.mounts or []]
 
 
+def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[str]:
+    """The places of whole volumes that the image fills. Below another mount, the image's files are in nobody's way."""
+    places = [*(mount.destination for mount in mounts), *(host.tmpfs or {})]
+    below = tuple(f"{place.rstrip('/')}/" for place in places)
+    filled = (mount.destination for mount in mounts if mount.copy_up and not mount.subpath)
+    return [place for place in filled if not place.startswith(below)]
+
+
 def _inherited(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> list[MountRecord]:
     reference, mode = parse_volumes_from(text)
     writable = "ro" not in mode.split(",")

@@ -155,7 +155,8 @@ class Creator:
         record = msgspec.structs.replace(record, host_config=host, path=line[0], args=line[1:])
         async with contextlib.AsyncExitStack() as undo:
             record = msgspec.structs.replace(record, mounts=await self._mounts(wishes, record.id, undo))
-            if (volumes := _over_the_image(record)) or config.working_dir not in ("", "/"):
+            volumes = mounts.filled_from_image(record.mounts, host)
+            if volumes or config.working_dir not in ("", "/"):
                 await kit.disk.run(check_directories, [*image.layers, kit.layout.init], config.working_dir, volumes)
             undo.push_async_callback(self._rootfs.remove, record.id)
             await self._rootfs.create(record.id)
@@ -234,14 +235,6 @@ class Creator:
         undo.push_async_callback(images.release, image.id, container_id)
         await images.hold(image.id, container_id)
         return msgspec.structs.replace(mount, source=image.id)
-
-
-def _over_the_image(record: ContainerRecord) -> list[str]:
-    """The places of whole volumes that the image fills. Below another mount, the image's files are in nobody's way."""
-    places = [*(mount.destination for mount in record.mounts), *(record.host_config.tmpfs or {})]
-    below = tuple(f"{place.rstrip('/')}/" for place in places)
-    filled = (mount.destination for mount in record.mounts if mount.copy_up and not mount.subpath)
-    return [place for place in filled if not place.startswith(below)]
 
 
 def _hostname(container_id: str, host: HostConfig) -> str:
