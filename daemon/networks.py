@@ -106,8 +106,8 @@ class Networks:
         return network.name
 
     def _own(self, ref: str, *, alone: bool = False) -> Network | None:
-        """The host's own network of this name or id. Known overlays are left to the managers: they may have removed the
-        overlay meanwhile, or made another of the same name. Raises InvalidArgument (ambiguous)."""
+        """The host's own network of this name or id. Only the managers answer for overlays: the node's copy may be of
+        an overlay that was removed or replaced meanwhile. Raises InvalidArgument (ambiguous)."""
         try:
             found = self._local.inspect(ref)
         except NotFound:

@@ -193,7 +193,7 @@ class Catalog:
         """Raises Forbidden for a predefined network and for a network in use.
 
         Args:
-            members: the names of its containers, with their endpoints on it.
+            members: the names of the network's containers, each with its endpoint.
             by_swarm: the swarm's own networks may go.
         """
         if record.predefined or record.is_overlay or (record.for_swarm and not by_swarm):
@@ -247,7 +247,7 @@ def _check_options(options: Mapping[str, str], *, internal: bool) -> None:
 
 
 def _check_mode(key: str, mode: str, *, internal: bool) -> None:
-    """How a bridge's containers reach the world. Without a way there (`internal`) all modes but one are the same."""
+    """Check a bridge's gateway mode. An internal network has no way out, so only `isolated` has an effect there."""
     if mode not in ("nat", model.UNPROTECTED, model.ROUTED, model.ISOLATED):
         raise InvalidArgument(f"failed to parse {key} value: {mode} (unknown gateway mode {mode})")
     if mode == model.ISOLATED and not internal:

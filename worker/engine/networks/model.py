@@ -36,7 +36,7 @@ OPTION_MODE, OPTION_MODE6 = (f"com.docker.network.bridge.gateway_mode_ipv{family
 ISOLATED = "isolated"
 """The mode of an internal network on which the host has no address."""
 UNPROTECTED = "nat-unprotected"
-"""The mode of a network whose containers other hosts reach by all ports, if they have a route to it."""
+"""The mode in which all ports of the containers are open to hosts that have a route to the network."""
 ROUTED = "routed"
 """The mode of a network without address translation: other hosts reach published ports at the containers' addresses."""
 OPTION_SOURCE, OPTION_SOURCE6 = (f"com.docker.network.host_ipv{family}" for family in (4, 6))
@@ -94,7 +94,7 @@ class NetworkRecord(Record, kw_only=True, frozen=True):
     config_from: str = ""
     """The `config_only` network that the settings come from."""
     for_swarm: bool = False
-    """A manager knows the network, and this node made it for its containers."""
+    """This node made the network after a manager's description, for containers that run here."""
 
     @property
     def scope(self) -> str:

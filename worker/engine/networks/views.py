@@ -89,7 +89,7 @@ def ports_view(exposed: Iterable[str], published: Iterable[PublishedPort]) -> di
 def view(record: SandboxRecord) -> Sandbox:
     """What containers see of their sandbox."""
     directory = Path(record.files_of or record.directory)
-    # A container has ports as far as one of its networks can publish them.
+    # A container shows ports only if it is on a network that can publish ports.
     hidden = record.mode == HOST or not record.publishing
     return Sandbox(
         netns=Path(record.netns) if record.netns else None,

@@ -69,7 +69,7 @@ def _unusual(layers: tuple[str, ...]) -> dict[str, Attributes]:
 
 
 def _attributes(layers: Sequence[str], name: str) -> Attributes | None:
-    """Attributes of the topmost directory of this name; None without such a directory, or if another entry hides it."""
+    """The attributes of the image's directory `name`. None if the image has no directory there."""
     found = layered.find(layers, name)
     if found is None or not found.is_directory:
         return None

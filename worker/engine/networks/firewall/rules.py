@@ -8,11 +8,11 @@ with many networks as with few. Only when the chains themselves change, one tran
 - `prerouting`/`output` send new connections to addresses of this host through the maps (dnat).
 - Packets to 127.0.0.0/8 from other hosts or containers are dropped. Otherwise `route_localnet`, which our bridges need,
   would open the host's loopback to containers.
-- `forward` isolates bridges from one another and from outside. Packets to published ports may pass; on a routed
-  network these come to the container's own address, and so do pings.
+- `forward` isolates bridges from one another and from outside. Packets to published ports may pass. A routed
+  network gets these packets at the container's own address, and also gets pings.
 - Where this daemon turned forwarding on, `forward` also drops packets between other networks: else the host would be a
-  router for its neighbours. Other programs' containers and virtual machines, which are on bridges, still get out, and
-  packets that another program redirects (dnat) still arrive.
+  router for its neighbours. Containers and virtual machines on other programs' bridges still get out. Packets that
+  another program redirects (dnat) still arrive.
 - No rule can lead from `::1` to a container: the kernel drops answers to `::1` that come in by a bridge. So
   packets to `::1` go to the relay (`carrying.py`). The relay does not know SCTP: `refuse` rejects such packets at once,
   so clients of `localhost` try 127.0.0.1 next.
