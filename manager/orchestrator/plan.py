@@ -17,7 +17,19 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
 from manager.orchestrator.jobs import plan_job
-from manager.orchestrator.slots import Context, Slot, SlotPlan, end, fits, is_dirty, plan_slot, slots_of, takes_each
+from manager.orchestrator.slots import (
+    Context,
+    Slot,
+    SlotPlan,
+    end,
+    fits,
+    is_dirty,
+    meets,
+    plan_slot,
+    shut_out,
+    slots_of,
+    takes_each,
+)
 from manager.orchestrator.updater import UpdatePlan, plan_update
 
 DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
@@ -69,10 +81,11 @@ def _placed(context: Context, task: Task, plan: ServicePlan) -> Task:
     service = context.service
     placement = service.spec.task_template.placement
     same = (task.spec.placement or Placement()) == (placement or Placement())
-    if same or task.desired_state > TaskState.RUNNING or task.node_id not in context.nodes:
+    node = context.nodes.get(task.node_id)
+    if same or task.desired_state > TaskState.RUNNING or node is None:
         return task
     placed = msgspec.structs.replace(task, spec=msgspec.structs.replace(task.spec, placement=placement))
-    if is_dirty(placed, service) or not fits(placed, context.nodes):
+    if is_dirty(placed, service) or not (fits(placed, context.nodes) and meets(node, placed.spec)):
         return task
     placed = msgspec.structs.replace(placed, spec_version=service.spec_version)
     plan.groups.append([placed])
@@ -124,8 +137,10 @@ def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) ->
         return
     context = _under(context, update)
     for key, slot in everywhere.items():
-        create = slot.node_id in taking
-        plan.add(plan_slot(context, slot, may_update=key in update.may_update, may_create=create))
+        if shut_out(context, slot):
+            plan.groups.append([end(task) for task in slot.live])
+        else:
+            plan.add(plan_slot(context, slot, may_update=key in update.may_update, may_create=slot.node_id in taking))
 
 
 def _under(context: Context, update: UpdatePlan) -> Context:

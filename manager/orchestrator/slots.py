@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from api.types.objects import Node, NodeState, Service, Task, TaskState, TaskStatus
-from api.types.swarm import EndpointSpec
+from api.types.swarm import EndpointSpec, TaskSpec
 from base.clock import NS
 from manager import constraints
 from manager.alike import alike
@@ -148,18 +148,26 @@ def _takes_part(node: Node) -> bool:
 
 
 def _misplaced(task: Task, node: Node) -> bool:
-    placement = task.spec.placement
-    if placement is None or node.spec.availability == "pause":
-        return False
-    return not constraints.satisfied(constraints.parse(placement.constraints), node)
+    return node.spec.availability != "pause" and not meets(node, task.spec)
+
+
+def meets(node: Node, spec: TaskSpec) -> bool:
+    """Whether the node meets the spec's constraints, whatever its availability."""
+    return spec.placement is None or constraints.satisfied(constraints.parse(spec.placement.constraints), node)
 
 
 def takes_each(service: Service, node: Node | None) -> bool:
     """Whether a node gets a task of a global service."""
     if node is None or node.status.state is not NodeState.READY or node.spec.availability != "active":
         return False
-    placement = service.spec.task_template.placement
-    return constraints.satisfied(constraints.parse(placement.constraints if placement is not None else []), node)
+    return meets(node, service.spec.task_template)
+
+
+def shut_out(context: Context, slot: Slot) -> bool:
+    """Whether a global service has got a placement that excludes the slot's node. No update comes to such a slot."""
+    node, spec = context.nodes.get(slot.node_id), context.service.spec.task_template
+    moved = any(task.spec.placement != spec.placement for task in slot.live)
+    return moved and node is not None and not meets(node, spec)
 
 
 def end(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:

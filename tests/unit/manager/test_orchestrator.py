@@ -274,6 +274,12 @@ def test_two_wanted_tasks_in_a_slot_become_one() -> None:
     assert summary(plan(service, [first, second])) == [[(first.id, 1, "shutdown")]]
 
 
+def test_a_new_constraint_moves_a_task_from_a_paused_node() -> None:
+    service = make.service(task=make.template(constraints=["node.id != n1"]), version=2)
+    task = make.task(make.service(), 1, on="n1")
+    assert replaced(plan(service, [task], make.node("n1", availability="pause"), make.node("n2"))) == [1]
+
+
 # --- global services ---------------------------------------------------------------------------------------------
 
 
@@ -293,6 +299,26 @@ def test_a_global_service_has_a_task_on_each_fit_node() -> None:
     leaving = make.task(service, 0, on="n2")
     found = plan(service, [running, leaving], *nodes)
     assert [[(put.id, put.desired_state) for put in group] for group in found.groups] == [[(leaving.id, S.SHUTDOWN)]]
+
+
+@pytest.mark.promise("services.update.b16")
+@pytest.mark.parametrize("availability", ["active", "pause"])
+@pytest.mark.parametrize("image", ["busybox", "busybox:2"])
+def test_a_global_service_leaves_the_nodes_that_a_new_constraint_shuts_out(availability: str, image: str) -> None:
+    mode = ServiceMode(global_=GlobalService())
+    old = make.service(mode=mode, task=make.template("busybox"))
+    service = make.service(mode=mode, task=make.template(image, constraints=["node.id != n2"]), version=2)
+    tasks = [make.task(old, 0, on="n1"), make.task(old, 0, on="n2")]
+    found = plan(service, tasks, make.node("n1"), make.node("n2", availability=availability))
+    puts = [put for group in found.groups for put in group]
+    assert [(put.id, put.desired_state) for put in puts if put.node_id == "n2"] == [(tasks[1].id, S.SHUTDOWN)]
+    assert sum(put.desired_state < S.SHUTDOWN for put in puts if put.node_id == "n1") == 1
+
+
+def test_a_global_service_stays_on_a_paused_node_whose_labels_change() -> None:
+    template = make.template(constraints=["node.labels.a == b"])
+    service = make.service(mode=ServiceMode(global_=GlobalService()), task=template)
+    assert plan(service, [make.task(service, 0, on="n1")], make.node("n1", availability="pause")).groups == []
 
 
 def test_the_update_of_a_global_service_waits_for_no_lost_node() -> None:
