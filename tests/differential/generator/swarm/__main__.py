@@ -1,13 +1,14 @@
 """`python -m tests.differential.generator.swarm [--seed N] [--minutes M]`: play sequences on two swarms.
 
 Each new kind of difference is printed with the commands that show it; `--cut` finds the fewest. Exit status 1 if there
-was one.
+was one. Ctrl-C ends the search after the sequences that are being played.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import signal
 import sys
 import threading
 import time
@@ -36,6 +37,10 @@ class Search:
         self.seen = Counter[str]()
         self.played: dict[int, bool] = {}
         """Seeds, each with whether the engines agreed."""
+
+    def call_off(self) -> None:
+        """Begin no further sequence."""
+        self._end = 0.0
 
     def play_all(self, both: Duel, seeds: Iterable[int], width: int) -> None:
         """So many at a time, until there are no more or the time is over."""
@@ -96,6 +101,7 @@ def main(argv: list[str]) -> int:
     )
     chosen = parser.parse_args(argv)
     began, search = time.monotonic(), Search(chosen)
+    signal.signal(signal.SIGINT, lambda *_: search.call_off())
     with TemporaryDirectory(prefix="differ-") as scratch, contextlib.ExitStack() as stack:
 
         def pair(number: int) -> Duel:
