@@ -8,7 +8,7 @@ from tests.differential.compare import Difference
 from tests.differential.generator.swarm.__main__ import summary
 from tests.differential.generator.swarm.board import Board
 from tests.differential.generator.swarm.meant import meant
-from tests.differential.generator.swarm.partings import Snapshot, follows, parted
+from tests.differential.generator.swarm.partings import Snapshot, apart, follows, moved, parted
 from tests.differential.generator.swarm.settling import lingering, restless
 from tests.differential.generator.swarm.survey import named, places
 
@@ -143,3 +143,19 @@ def test_the_same_spec_parts_the_swarms_only_during_an_update() -> None:
     for state, partings in (("updating", 1), ("completed", 0)):
         before = _swarm(state, 1, new, old)
         assert len(list(parted((before, before), (before, _swarm("", 1, new, new))))) == partings
+
+
+def test_only_other_tasks_for_listed_reasons_set_a_service_apart() -> None:
+    state, words = (Difference(f"end.json/tasks/gen1-w1.1/0/{field}", "1", "2") for field in ("State", "Err"))
+    assert apart("gen1-w1", [state, words], lambda _: True)
+    assert not apart("gen1-w1", [state, words], lambda each: each is state)
+    assert not apart("gen1-w1", [words], lambda _: True)
+    assert not apart("gen1-w0", [state], lambda _: True)
+
+
+def test_a_command_moves_the_services_that_get_tasks_or_another_spec() -> None:
+    old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
+    before = _swarm("", 1, old)
+    assert not moved((before, before), (before, before))
+    assert moved((before, before), (before, _swarm("", 2, old))) == {"gen1-w1"}
+    assert moved((before, _swarm("", 1, new)), (before, before)) == {"gen1-w1"}

@@ -136,6 +136,7 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], seq
         if found and _shows_what_is_meant(name, left.around[1], right.around[1], sequence):
             continue
         parted += partings.parted(left.around, right.around)
+        parted += _going_on(left, right, sequence)
         entries = {each: meant(each, sequence) for each in found}
         if any(each is not None and each.ends for each in entries.values()):
             return
@@ -143,6 +144,14 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], seq
         yield from new
         if any(".json" not in each.place for each in new):
             return
+
+
+def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str, Meant]]:
+    """The services that a command has changed while their tasks differed in listed ways."""
+    found = _between("end", progress(*ours.around[0]), progress(*theirs.around[0]))
+    for service in partings.moved(ours.around, theirs.around):
+        if partings.apart(service, found, lambda each: meant(each, sequence)):
+            yield service, partings.GOES_ON
 
 
 def _between(name: str, ours: Outcome, theirs: Outcome) -> list[Difference]:

@@ -99,6 +99,9 @@ def _bare(value: Any) -> Any:
 
 _OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
 """All but specs and the answers to changes."""
+_STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
+GOES_ON = Meant(_OF_TASKS, "a command goes on from tasks that differ on purpose")
+"""For a service that was `apart` before a command `moved` it."""
 PARTINGS = (
     Parting(
         _same_spec_again,
@@ -133,10 +136,27 @@ def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -
         yield from ((name, each.follows) for each in PARTINGS if name in others and each.seen(change, others[name]))
 
 
+def moved(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
+    """The names of services that a command has given new tasks or another spec, in either swarm."""
+    return {
+        name for each in (ours, theirs) for name, change in _changes(*each).items() if change.tasks or change.changed()
+    }
+
+
+def apart(service: str, found: Iterable[Difference], listed: Callable[[Difference], object]) -> bool:
+    """Whether the service has other tasks in each swarm, or another state of its update, for listed reasons alone.
+    Other words for the same state don't count."""
+    own = [each for each in found if _names(each, service)]
+    return any(_STANDING.fullmatch(each.place) for each in own) and all(map(listed, own))
+
+
+def _names(found: Difference, service: str) -> bool:
+    return bool(re.search(rf"[/.]{re.escape(service)}\b", found.place))
+
+
 def follows(found: Difference, service: str, entry: Meant) -> bool:
     """Whether the difference may follow from the parting of a service. Texts of lists may not name their services."""
-    named = re.search(rf"[/.]{re.escape(service)}\b", found.place)
-    return entry.covers(found) and (bool(named) or not found.place.startswith("end."))
+    return entry.covers(found) and (_names(found, service) or not found.place.startswith("end."))
 
 
 def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
