@@ -34,7 +34,9 @@ def plan_update(context: Context, slots: dict[str, Slot]) -> UpdatePlan:
     status = service.update_status
     dirty = [key for key, slot in slots.items() if is_outdated(context, slot)]
     if status is not None and status.state not in phases.UNDER_WAY:
-        return UpdatePlan(frozenset(), status)
+        # The update of a global service passes over paused nodes. Such a node catches up when it is active again.
+        late = dirty if status.state in phases.OVER and service.spec.mode.global_ is not None else ()
+        return UpdatePlan(frozenset(late), status)
     if status is None:
         if not dirty:
             return UpdatePlan(frozenset(), None)

@@ -219,6 +219,56 @@ async def test_a_global_service_follows_the_nodes() -> None:
     assert model.counts() == {"svc": 3}
 
 
+def placed(name: str, image: str, *, without: str = "none", order: str = "stop-first") -> Service:
+    """A service that keeps off a node. The service `all` is global."""
+    of = service(name, 3, image, order)
+    template = make.template(image, constraints=[f"node.id != {without}"])
+    mode = ServiceMode(global_=GlobalService()) if name == "all" else of.spec.mode
+    return msgspec.structs.replace(of, spec=msgspec.structs.replace(of.spec, task_template=template, mode=mode))
+
+
+@pytest.mark.promise("services.update.b16")
+async def test_a_node_that_was_paused_during_an_update_gets_the_new_version_later() -> None:
+    model = Model()
+    await model.begin(3)
+    await model.put_service(placed("all", "busybox:1"))
+    await model.settle(20)
+    await model.set_node("n1", availability="pause")
+    await model.put_service(placed("all", "busybox:2"))
+    await model.settle(30)
+    assert images(model) == {"busybox:1": 1, "busybox:2": 2}
+    await model.set_node("n1", availability="active")
+    await model.settle(20)
+    assert images(model) == {"busybox:2": 3}
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+async def test_random_placements_end_on_the_right_nodes_with_the_right_version(seed: int) -> None:
+    model = Model(seed)
+    rng, nodes = model.rng, [f"n{number}" for number in range(4)]
+    await model.begin(len(nodes))
+    expected: dict[str, tuple[str, str]] = {}
+    for _ in range(6):
+        for node in rng.sample(nodes[1:], 2):
+            state = rng.choice([NodeState.READY, NodeState.READY, NodeState.DOWN])
+            await model.set_node(node, state=state, availability=rng.choice(["active", "active", "pause", "drain"]))
+        await model.settle(rng.choice([0, 10]))
+        for name in ("all", "three"):
+            image, without = expected[name] = f"busybox:{rng.randrange(3)}", rng.choice(nodes)
+            order = rng.choice(["stop-first", "start-first"])
+            await model.put_service(placed(name, image, without=without, order=order))
+        await model.settle(rng.choice([2, 20]))
+    for node in nodes:
+        await model.set_node(node, state=NodeState.READY, availability="active")
+    await model.settle(60)
+    view = model.store.view()
+    for name, (image, without) in expected.items():
+        running = [task for task in view.tasks_of_service(name) if task.id in model.running[task.node_id]]
+        assert [task.spec.container_spec.image for task in running] == [image] * 3
+        where = {task.node_id for task in running}
+        assert where == {*nodes} - {without} if name == "all" else without not in where
+
+
 async def test_the_mesh_reaches_tasks_that_were_there_before_it_published_a_port() -> None:
     model = Model()
     await model.begin(2)
