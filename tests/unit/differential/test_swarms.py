@@ -159,3 +159,24 @@ def test_a_command_moves_the_services_that_get_tasks_or_another_spec() -> None:
     assert not moved((before, before), (before, before))
     assert moved((before, before), (before, _swarm("", 2, old))) == {"gen1-w1"}
     assert moved((before, _swarm("", 1, new)), (before, before)) == {"gen1-w1"}
+
+
+def _started_first(old: str, new: str, order: str) -> Snapshot:
+    """`old` is the desired state of the old task, `new` the state of the new task, if there is one."""
+    service = {"ID": "s1", "Spec": {"Name": "gen1-w1", "UpdateConfig": {"Order": order}}}
+    return [service], [_task("running", old), *([_task(new, "shutdown") | {"ID": "t2"}] if new else [])]
+
+
+def test_an_old_task_may_stay_only_with_start_first_and_beside_a_failure() -> None:
+    for order, new, partings in (("start-first", "failed", 1), ("stop-first", "failed", 0), ("start-first", "", 0)):
+        before = _started_first("running", "", order)
+        ours, theirs = (_started_first(old, new, order) for old in ("running", "shutdown"))
+        assert len(list(parted((before, ours), (before, theirs)))) == partings
+        assert not list(parted((before, theirs), (before, ours)))
+
+
+def test_only_ports_of_the_mesh_may_change_without_new_tasks() -> None:
+    before = _swarm("", 1, {"Name": "gen1-w1"})
+    for mode, partings in (("ingress", 1), ("host", 0)):
+        spec = {"Name": "gen1-w1", "EndpointSpec": {"Ports": [{"PublishMode": mode}]}}
+        assert len(list(parted((before, _swarm("", 1, spec)), (before, _swarm("completed", 1, spec))))) == partings

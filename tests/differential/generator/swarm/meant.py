@@ -82,12 +82,6 @@ MEANT: tuple[Meant, ...] = (
         "''",
     ),
     Meant(
-        r"end\.json/sees/.*/dns/.*",
-        "a service has no virtual address in the DNS any more once its endpoint mode is dnsrr",
-        r"'<[^ ]+ on [^ ]+>( <[^ ]+ on [^ ]+>)*'",
-        r"'(<[^ ]+ on [^ ]+> )+<overlay>'",
-    ),
-    Meant(
         r"end\.json/services/.*/Placement/Preferences(/\d)?",
         _SPREAD,
         dockerd=r".*'SpreadDescriptor': '(node\.role)?'.*",
@@ -302,6 +296,8 @@ MEANT: tuple[Meant, ...] = (
 )
 _PROVEN = "with start-first, what serves stays until the new task has proven itself"
 _STOPPED = r"{[^{}]*'State': 'shutdown'[^{}]*(?:{}[^{}]*)?}"
+_OVER = r"{[^{}]*(?:{}[^{}]*)?'wanted': 'shutdown'}"
+_NUMBERED = r"'([\w-]+-\d|(T=)?\d(-\S+)?)'"
 _PENDING = r"{[^{}]*'State': 'pending'[^{}]*(?:{}[^{}]*)?}"
 WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
     (
@@ -448,6 +444,29 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
         ),
     ),
     (
+        r"Task\.Slot[\s\S]*(service (update|scale)|stack deploy)",
+        (
+            Meant(
+                r"end\.json/containers/.*/Config/(Hostname|Env/\d+)|"
+                r"end\.json/sees/.*/(environment/(T|HOSTNAME)|hosts/.*|process/hostname)",
+                "which slots dockerd updates first, or removes, is chance; a template shows their numbers",
+                _NUMBERED,
+                _NUMBERED,
+            ),
+        ),
+    ),
+    (
+        "dnsrr",
+        (
+            Meant(
+                r"end\.json/sees/.*/dns/.*",
+                "a service has no virtual address in the DNS any more once its endpoint mode is dnsrr",
+                r"'<[^ ]+ on [^ ]+>( <[^ ]+ on [^ ]+>)*'",
+                r"'(<[^ ]+ on [^ ]+> )*<overlay>'",
+            ),
+        ),
+    ),
+    (
         r"--network-add",
         (
             Meant(
@@ -489,11 +508,16 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
                 r"'no suitable node .*not available for new tasks.*",
                 r"'no suitable node .*",
             ),
+        ),
+    ),
+    (
+        r"--(availability|constraint|generic-resource|reserve)|constraints",
+        (
             Meant(
                 r"end\.json/tasks/[^/]*",
                 "tasks that never had a node push no others out of the history of their slot",
-                rf"\[{_STOPPED}, ({_STOPPED}, )*{_PENDING}\]",
-                rf"\[({_STOPPED}, )*{_PENDING}\]",
+                rf"\[({_OVER}, )+{_PENDING}\]",
+                rf"\[({_OVER}, )*{_PENDING}\]",
             ),
         ),
     ),

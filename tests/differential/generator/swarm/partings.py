@@ -26,14 +26,26 @@ class Change:
 
     before: dict[str, Any]
     after: dict[str, Any]
-    slots: int
-    """So many slots got new tasks."""
-    tasks: int
-    """So many new tasks are there."""
-    wanted: bool
-    """The service has a task that shall run."""
-    held: bool
-    """A task may not start yet, in a slot whose earlier task was given up before it had a node."""
+    old: Rows
+    """The tasks that were there before, in their present state."""
+    new: Rows
+
+    @property
+    def slots(self) -> int:
+        """So many slots got new tasks."""
+        return len(_slots(self.new))
+
+    @property
+    def failed(self) -> int:
+        """So many new tasks have ended without an order."""
+        return sum(task["Status"]["State"] in ("failed", "rejected", "complete") for task in self.new)
+
+    @property
+    def starts_first(self) -> bool:
+        """Whether the update, or its rollback, may have the order `start-first`."""
+        specs = self.before["Spec"], self.after["Spec"], self.after.get("PreviousSpec") or {}
+        configs = (spec.get(key) or {} for spec in specs for key in ("UpdateConfig", "RollbackConfig"))
+        return any(each.get("Order") == "start-first" for each in configs)
 
     @property
     def state(self) -> str:
@@ -68,7 +80,7 @@ def _failure_noticed_later(ours: Change, theirs: Change) -> bool:
     if ours.state != theirs.state or not ours.slots:
         return False
     if ours.state.startswith("rollback") and not ours.changed():  # the update went back by itself
-        return ours.tasks < theirs.tasks
+        return len(ours.new) < len(theirs.new)
     return ours.state in ("paused", "rollback_paused") and ours.slots < theirs.slots
 
 
@@ -78,16 +90,54 @@ def _ports_beside_placement(ours: Change, theirs: Change) -> bool:
 
 
 def _nothing_new_in_tasks(ours: Change, theirs: Change) -> bool:
+    return theirs.changed("TaskTemplate") and _replaced_by_dockerd_alone(ours, theirs)
+
+
+def _mesh_alone(ours: Change, theirs: Change) -> bool:
+    own = [[port for port in _ports(each) if port.get("PublishMode") == "host"] for each in (ours.before, ours.after)]
+    same = own[0] == own[1] and bool(_wanted(ours.old))
+    return theirs.changed("EndpointSpec") and same and _replaced_by_dockerd_alone(ours, theirs)
+
+
+def _ports(service: dict[str, Any]) -> Rows:
+    return (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
+
+
+def _replaced_by_dockerd_alone(ours: Change, theirs: Change) -> bool:
+    """Although the template of the tasks means the same as before."""
     old, new = (_bare(each["Spec"].get("TaskTemplate")) for each in (theirs.before, theirs.after))
-    return old == new and theirs.changed("TaskTemplate") and theirs.slots > 0 and not ours.slots
+    return old == new and theirs.slots > 0 and not ours.slots
 
 
 def _waits_for_nobody(ours: Change, theirs: Change) -> bool:
-    return theirs.held and not ours.held
+    def held(tasks: Rows) -> set[int]:
+        return _slots(_wanted(tasks, "ready")) & _slots(filter(unlisted, tasks))
+
+    return bool(held(theirs.old + theirs.new)) and not held(ours.old + ours.new)
+
+
+def _unproven(ours: Change, theirs: Change) -> bool:
+    return ours.starts_first and ours.failed > 0 and len(_wanted(ours.old)) > len(_wanted(theirs.old))
+
+
+def _serves_nobody(ours: Change, theirs: Change) -> bool:
+    idle = [sum(task["Status"]["State"] != "running" for task in _wanted(each.old)) for each in (ours, theirs)]
+    return ours.starts_first and ours.slots > 0 and idle[0] < idle[1]
+
+
+def _job_without_end(ours: Change, theirs: Change) -> bool:
+    failures = [sum(task["Status"]["State"] in ("failed", "rejected") for task in each.new) for each in (ours, theirs)]
+    return "JobStatus" in ours.after and 0 < failures[0] < failures[1]
 
 
 def _back_to_what_fails(ours: Change, theirs: Change) -> bool:
-    return (ours.state, theirs.state) == ("rollback_paused", "rollback_completed") and not theirs.wanted
+    return (ours.state, theirs.state) == ("rollback_paused", "rollback_completed") and not _wanted(
+        theirs.old + theirs.new
+    )
+
+
+def _wanted(tasks: Rows, state: str = "running") -> Rows:
+    return [task for task in tasks if task["DesiredState"] == state]
 
 
 def _bare(value: Any) -> Any:
@@ -115,6 +165,13 @@ PARTINGS = (
         Meant(_OF_TASKS, "a failing update ends before its next task; dockerd may begin more before it has noticed"),
     ),
     Parting(_nothing_new_in_tasks, Meant(_OF_TASKS, "an update that changes nothing in a task replaces none")),
+    Parting(_mesh_alone, Meant(_OF_TASKS, "tasks stay when only the routing mesh or the endpoint's mode changes")),
+    Parting(_unproven, Meant(_OF_TASKS, "with start-first, what serves stays until the new task has proven itself")),
+    Parting(_serves_nobody, Meant(_OF_TASKS, "with start-first, an old task that serves nobody goes at once")),
+    Parting(
+        _job_without_end,
+        Meant(_OF_TASKS, "a job gives up after as many failures as its policy allows; dockerd goes on without end"),
+    ),
     Parting(
         _waits_for_nobody,
         Meant(_OF_TASKS, "no task waits for the end of another that never had a node; dockerd's does, for a minute"),
@@ -139,7 +196,7 @@ def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -
 def moved(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
     """The names of services that a command has given new tasks or another spec, in either swarm."""
     return {
-        name for each in (ours, theirs) for name, change in _changes(*each).items() if change.tasks or change.changed()
+        name for each in (ours, theirs) for name, change in _changes(*each).items() if change.new or change.changed()
     }
 
 
@@ -151,7 +208,9 @@ def apart(service: str, found: Iterable[Difference], listed: Callable[[Differenc
 
 
 def _names(found: Difference, service: str) -> bool:
-    return bool(re.search(rf"[/.]{re.escape(service)}\b", found.place))
+    """Whether the difference is of this service. An answer of the DNS to an alias names the service in its value."""
+    answers = f" {found.shoald} {found.dockerd}" if "/dns/" in found.place else ""
+    return bool(re.search(rf"[/.<]{re.escape(service)}\b", found.place + answers))
 
 
 def follows(found: Difference, service: str, entry: Meant) -> bool:
@@ -165,9 +224,7 @@ def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
     def change(service: dict[str, Any]) -> Change:
         tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
         new = [task for task in tasks if task["ID"] not in known]
-        wanted = any(task["DesiredState"] == "running" for task in tasks)
-        held = _slots(task for task in tasks if task["DesiredState"] == "ready") & _slots(filter(unlisted, tasks))
-        return Change(services[service["ID"]], service, len(_slots(new)), len(new), wanted, bool(held))
+        return Change(services[service["ID"]], service, [task for task in tasks if task["ID"] in known], new)
 
     return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
 

@@ -38,6 +38,7 @@ s dns
 for name in $NAMES; do
     (found=$(timeout 6 nslookup "$name" 2>/dev/null | sed '1,/^Name/d' | grep -o '[0-9][0-9.]*[.][0-9]*$' | sort)
     echo "$name$t"$found) &
+    [ $((asked += 1)) -lt 4 ] || { wait; asked=0; } # a service may allow no more than 50 processes
 done
 wait
 """
