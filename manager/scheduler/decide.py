@@ -139,7 +139,8 @@ class _Checks:
 
     def reason(self) -> str:
         """For a task that can't run. A global service's task has a node: only what that node lacks is told."""
-        parts = "; ".join(stage.explain(count) for stage, count in zip(PIPELINE, self._refused, strict=True) if count)
+        most_first = sorted(zip(PIPELINE, self._refused, strict=True), key=lambda each: -each[1])
+        parts = "; ".join(stage.explain(count) for stage, count in most_first if count)
         if self._chosen:
             return parts or "no suitable node"
         return f"no suitable node ({parts})" if parts else "no suitable node"

@@ -173,8 +173,9 @@ PIPELINE: Final = (
     Filter(_options, lambda count: f"options of {runoptions.PREFIX}* are not allowed on {_nodes(count)}"),
     Filter(_places, lambda count: f"no label with an address for the published port on {_nodes(count)}"),
     Filter(_plugins, lambda count: f"missing plugin on {_nodes(count)}"),
-    Filter(_ports, lambda count: f"host-mode port already in use on {_nodes(count)}"),
-    Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),
-    Filter(_max_replicas, lambda _count: "max replicas per node limit exceed"),
     Filter(_constraints, lambda count: f"scheduling constraints not satisfied on {_nodes(count)}"),
+    Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),
+    Filter(_ports, lambda count: f"host-mode port already in use on {_nodes(count)}"),
+    Filter(_max_replicas, lambda _count: "max replicas per node limit exceed"),
 )
+"""A node counts for the first filter that refuses it. The filters that dockerd has, too, are in dockerd's order."""

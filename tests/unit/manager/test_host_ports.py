@@ -124,7 +124,7 @@ async def test_an_update_of_the_port_replaces_the_tasks_and_frees_it_first(seed:
     await model.settle(10)
     waiting = [task for task in model.store.view().all(Task) if task.status.state is TaskState.PENDING]
     assert [task.status.err for task in waiting] == [
-        "no suitable node (1 node not available for new tasks; host-mode port already in use on 2 nodes)"
+        "no suitable node (host-mode port already in use on 2 nodes; 1 node not available for new tasks)"
     ]
     assert entries_of(model.store.view(), "svc") == {}
 

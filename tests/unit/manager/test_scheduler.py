@@ -89,6 +89,8 @@ def test_ended_and_unwanted_tasks_do_not_count() -> None:
          "no suitable node (1 node not available for new tasks; insufficient resources on 1 node)"),
         ([make.node("a"), make.node("b")], {"constraints": ["node.role == manager"]},
          "no suitable node (scheduling constraints not satisfied on 2 nodes)"),
+        ([make.node("a", availability="drain"), make.node("b"), make.node("c")], {"constraints": ["node.id == a"]},
+         "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)"),
     ],
 )  # fmt: skip
 def test_the_reason_counts_nodes_by_what_they_lack(nodes: list, arguments: dict, reason: str) -> None:  # type: ignore[type-arg]
