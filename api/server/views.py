@@ -10,11 +10,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from api.server import specs
 from api.server.heads import head, plain
 from api.server.overlay_views import attachment_view
 from api.types.objects import (
+    MISPLACED,
     Cluster,
     Endpoint,
     JobStatus,
@@ -26,6 +28,7 @@ from api.types.objects import (
     SwarmNetwork,
     Task,
     TaskCounts,
+    TaskState,
     TaskStatus,
     UpdateStatus,
     Waiting,
@@ -286,7 +289,7 @@ def _update_status(status: UpdateStatus) -> UpdateStatusView:
 
 def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *, first: bool = False) -> TaskView:
     """`networks`: the swarm's, by id; a place on a removed network is left out. `first`: in the shape of API 1.24."""
-    status = task.status
+    status = _shown(task.status)
     made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
     places = [(place, (networks or {}).get(place.network_id)) for place in (*task.networks, *made)]
     attachments = [attachment_view(place, network, first=first) for place, network in places if network is not None]
@@ -312,6 +315,14 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
         generic_resources=task.generic_resources or UNSET,
         cure=cure(task) or UNSET,
     )
+
+
+def _shown(status: TaskStatus) -> TaskStatus:
+    """dockerd calls a task rejected whose node no longer meets the constraints. In the store such a task is shut down,
+    because a rejection would count as a failure of the service."""
+    if status.state is TaskState.SHUTDOWN and status.err == MISPLACED:
+        return replace(status, state=TaskState.REJECTED, message="task rejected by constraint enforcer")
+    return status
 
 
 def _container_status(status: TaskStatus, *, first: bool) -> ContainerStatusView | UnsetType:

@@ -7,11 +7,14 @@ task names its service). Times are nanoseconds since the epoch. Views for the HT
 from __future__ import annotations
 
 import enum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from api.types.base import Record
 from api.types.generic import GenericResource
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
+
+MISPLACED: Final = "assigned node no longer meets constraints"
+"""The error of a task that was stopped because its node has changed."""
 
 
 class TaskState(enum.IntEnum):

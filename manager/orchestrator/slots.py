@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.objects import Node, NodeState, Service, Task, TaskState, TaskStatus
+from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
 from base.clock import NS
 from manager import constraints
@@ -21,7 +21,6 @@ from manager.labels import VOLUMES
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
 from manager.phases import PAUSES, proof_ns, starts_first
 
-MISPLACED: Final = "assigned node no longer meets constraints"
 STEADY_NS: Final = 30 * NS
 
 

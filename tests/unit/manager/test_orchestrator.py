@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from api.server.views import task_view
 from api.types.generic import counted
 from api.types.objects import Meta, Node, NodeState, Service, Task, TaskState, TaskStatus, UpdateStatus
 from api.types.swarm import GlobalService, RestartPolicy, ServiceMode, UpdateConfig
@@ -216,6 +217,7 @@ def test_a_node_that_no_longer_meets_the_constraints_loses_its_tasks() -> None:
     stopped = merged(moved, TaskStatus(state=S.SHUTDOWN))
     assert stopped is not None
     assert stopped.status.err == moved.status.err, "the node's report leaves the reason"
+    assert [task_view(each).status.state for each in (moved, stopped)] == ["running", "rejected"], "as dockerd shows it"
 
 
 def test_a_drained_tasks_successor_waits_until_it_has_stopped() -> None:

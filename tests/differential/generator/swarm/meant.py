@@ -456,6 +456,17 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
         ),
     ),
     (
+        r"node\.labels\.\$N[\s\S]*node update --label-rm",
+        (
+            Meant(
+                r"end\.json/tasks/.*/code",
+                "a task that had to leave its node tells how its container ended",
+                "137",
+                "0",
+            ),
+        ),
+    ),
+    (
         "dnsrr",
         (
             Meant(
