@@ -45,7 +45,9 @@ def test_a_container_lingers_while_it_runs_without_its_task() -> None:
     assert lingering([SERVICE], [], running)
     assert not lingering([SERVICE], [_task("running", "running")], running)
     assert lingering([], [], running), "its service has gone, and `docker ps` still shows it"
-    assert not lingering([SERVICE], [], [{"Labels": labels, "State": "exited"}])
+    exited = [{"Labels": labels, "State": "exited"}]
+    assert not lingering([SERVICE], [_task("shutdown", "shutdown")], exited)
+    assert lingering([], [], exited), "`docker ps -a` still shows it"
 
 
 def test_readers_get_their_own_rows_of_one_list() -> None:

@@ -422,12 +422,13 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
         ),
     ),
     (
-        r"(?s)(?=.*--mode global ).*--reserve",
+        r"(?s)(?=.*--mode global).*--reserve",
         (
             Meant(
                 r"end\.json/(tasks|services)/.*",
                 "a task that no node can take waits; dockerd places it on its node all the same, and rejects it there",
-                r"'(pending|insufficient resources on \d+ node|running|updating|update in progress|pending task .*)'",
+                r"'(pending|insufficient resources on \d+ node|running|complete|updating|"
+                r"update in progress|pending task .*)'",
                 r"'(rejected|shutdown|(update )?paused.*|assigned node .*|task rejected by constraint enforcer)'",
             ),
         ),

@@ -30,14 +30,14 @@ def state(services: Rows, tasks: Rows) -> str:
 
 
 def lingering(services: Rows, tasks: Rows, containers: Rows) -> bool:
-    """Whether a task's container still runs although no task wants it, or although its service is gone."""
+    """Whether a container still runs although its task is not wanted, or is still there although its task is gone."""
     names = {each["ID"] for each in services}
-    wanted = {task["ID"] for task in tasks if task["DesiredState"] in ("running", "complete")}
-    labels = [each["Labels"] for each in containers if each["State"] == "running"]
+    known = {task["ID"] for task in tasks if task["ServiceID"] in names}
+    wanted = known & {task["ID"] for task in tasks if task["DesiredState"] in ("running", "complete")}
     return any(
-        each["com.docker.swarm.service.id"] not in names or each["com.docker.swarm.task.id"] not in wanted
-        for each in labels
-        if "com.docker.swarm.service.id" in each
+        each["Labels"]["com.docker.swarm.task.id"] not in (wanted if each["State"] == "running" else known)
+        for each in containers
+        if "com.docker.swarm.task.id" in each["Labels"]
     )
 
 
