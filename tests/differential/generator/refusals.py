@@ -288,9 +288,10 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(
         r"update\.err",
-        "the words are crun's",
+        "the words are crun's; each runtime has written other limits before the limit that the kernel refuses",
         r".*Cannot update container .*: writing file .*",
         r".*Cannot update container .*: runc did not terminate successfully: .*",
+        ends=True,
     ),
     Meant(
         r"update\.err",
