@@ -1,0 +1,13 @@
+"""The project's own records of dockerd are up to date. Without them, each run depends on dockerd's races."""
+
+from __future__ import annotations
+
+from tests.differential import recorded, scenario
+from tests.differential.arena import TODAY
+
+
+def test_nearly_all_scenarios_have_a_record() -> None:
+    """A change of the functions that scenarios share outdates all records at once."""
+    scenarios = scenario.load(TODAY.scenarios)
+    missing = len(scenarios) - len(recorded.load(TODAY.version, scenarios))
+    assert missing <= 20, "record anew: SHOAL_REWRITE=1 .venv/bin/pytest tests/differential/test_today.py"
