@@ -28,6 +28,8 @@ from tests.differential.run import Engine, run_program
 
 TAG = "gen"
 TRIES = 3
+_NAMED = re.compile(r"gen[\w-]*|\b(sv|veth)[0-9a-f]{7,}|\d+|<[^>]*>")
+"""Names and numbers in values. A container's link has another name in each play."""
 
 
 def read_help(engine: Engine) -> Help:
@@ -40,7 +42,7 @@ def read_help(engine: Engine) -> Help:
 def kind(found: Difference) -> str:
     """What sort of difference it is: the place and both values without names and numbers."""
     place = re.sub(r"gen[\w-]*|<[^>]*>|/\d+(?=/|$)", "*", found.place)
-    values = (re.sub(r"gen[\w-]*|\d+|<[^>]*>", "*", value)[:160] for value in (found.shoald, found.dockerd))
+    values = (_NAMED.sub("*", value)[:160] for value in (found.shoald, found.dockerd))
     return " | ".join((place, *values))
 
 

@@ -229,8 +229,8 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(
         r"run\.err",
-        "a missing network is told before a command that can't be",
-        r".*network .* not found.*",
+        "a network that is missing, or can't be joined, is told before a command that can't be",
+        r".*(network .* not found|failed to set up container networking: ).*",
         _FAILED,
         ends=True,
     ),
