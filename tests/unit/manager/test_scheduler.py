@@ -182,6 +182,14 @@ def test_tasks_spread_over_sites_before_nodes() -> None:
     assert some[-1].reason == "no suitable node (max replicas per node limit exceed)"
 
 
+def test_a_node_that_a_constraint_excludes_counts_for_the_constraint_alone() -> None:
+    placement = Placement(constraints=["node.id != a"], max_replicas=1, platforms=[Platform(os="windows")])
+    service = make.service(task=replace(make.template(), placement=placement))
+    waiting = make.task(service, 2, state=TaskState.PENDING, on="")
+    (decision,) = decide([waiting], [at(1, make.node("a"))], [make.task(service, 1, on="a")])
+    assert decision.reason == "no suitable node (scheduling constraints not satisfied on 1 node)"
+
+
 def test_reservations_are_never_over_promised() -> None:
     nodes = [make.node("a", cpus=2), make.node("b", cpus=3)]
     decisions = decide(pending(7, cpus=1), nodes, [])
