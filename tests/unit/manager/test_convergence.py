@@ -227,7 +227,6 @@ def placed(name: str, image: str, *, without: str = "none", order: str = "stop-f
     return msgspec.structs.replace(of, spec=msgspec.structs.replace(of.spec, task_template=template, mode=mode))
 
 
-@pytest.mark.promise("services.update.b16")
 async def test_a_node_that_was_paused_during_an_update_gets_the_new_version_later() -> None:
     model = Model()
     await model.begin(3)

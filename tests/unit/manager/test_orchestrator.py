@@ -303,7 +303,7 @@ def test_a_global_service_has_a_task_on_each_fit_node() -> None:
     assert [[(put.id, put.desired_state) for put in group] for group in found.groups] == [[(leaving.id, S.SHUTDOWN)]]
 
 
-@pytest.mark.promise("services.update.b16")
+@pytest.mark.promise("services.update.b15")
 @pytest.mark.parametrize("availability", ["active", "pause"])
 @pytest.mark.parametrize("image", ["busybox", "busybox:2"])
 def test_a_global_service_leaves_the_nodes_that_a_new_constraint_shuts_out(availability: str, image: str) -> None:
