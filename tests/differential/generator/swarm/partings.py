@@ -120,11 +120,6 @@ def _unproven(ours: Change, theirs: Change) -> bool:
     return ours.starts_first and ours.failed > 0 and len(_wanted(ours.old)) > len(_wanted(theirs.old))
 
 
-def _serves_nobody(ours: Change, theirs: Change) -> bool:
-    idle = [sum(task["Status"]["State"] != "running" for task in _wanted(each.old)) for each in (ours, theirs)]
-    return ours.starts_first and ours.slots > 0 and idle[0] < idle[1]
-
-
 def _job_without_end(ours: Change, theirs: Change) -> bool:
     failures = [sum(task["Status"]["State"] in ("failed", "rejected") for task in each.new) for each in (ours, theirs)]
     return "JobStatus" in ours.after and 0 < failures[0] < failures[1]
@@ -167,7 +162,6 @@ PARTINGS = (
     Parting(_nothing_new_in_tasks, Meant(_OF_TASKS, "an update that changes nothing in a task replaces none")),
     Parting(_mesh_alone, Meant(_OF_TASKS, "tasks stay when only the routing mesh or the endpoint's mode changes")),
     Parting(_unproven, Meant(_OF_TASKS, "with start-first, what serves stays until the new task has proven itself")),
-    Parting(_serves_nobody, Meant(_OF_TASKS, "with start-first, an old task that serves nobody goes at once")),
     Parting(
         _job_without_end,
         Meant(_OF_TASKS, "a job gives up after as many failures as its policy allows; dockerd goes on without end"),
