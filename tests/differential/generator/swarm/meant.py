@@ -10,6 +10,8 @@ from typing import Any
 from tests.differential.compare import Difference
 from tests.differential.generator import meant as single
 from tests.differential.generator.entry import Meant
+from tests.differential.generator.swarm.shapes import GIVEN_UP, REPLACED, RUN, RUNS
+from tests.differential.generator.swarm.within import WITHIN
 
 _CODE = re.compile(r"rpc error: code = \w+ desc = ")
 _INSPECTED = re.compile(r"^service inspect\.json/\d+")
@@ -17,11 +19,6 @@ _INSPECTED = re.compile(r"^service inspect\.json/\d+")
 _SPREAD = "a spread over anything but labels changes nothing, and managers of an earlier release fail on it"
 _ONCE = "a port on several addresses of the host counts once"
 _INGRESS = "the ingress network is a /16"
-_GIVEN_UP = r"{'Err': (?!None)[^{}]*(?:{}[^{}]*)?'State': '(?:failed|rejected)'[^{}]*(?:{}[^{}]*)?'wanted': 'shutdown'}"
-_RUN = r"{[^{}]*'JobIteration': {[^{}]*}[^{}]*(?:{}[^{}]*)?}"
-_ENDED = r"{'Err': None[^{}]*'State': 'complete'[^{}]*(?:{}[^{}]*)?}"
-_REPLACED = r"{'Err': None[^{}]*'State': 'shutdown'[^{}]*{}[^{}]*'wanted': 'shutdown'}"
-_RUNS = r"{'Err': None[^{}]*{}[^{}]*'wanted': 'running'}"
 MEANT: tuple[Meant, ...] = (
     Meant(
         r"service (create|update)\.err",
@@ -147,8 +144,8 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r"end\.json/tasks/[^/]*",
         "an update that changes nothing in a task replaces none",
-        rf"\[{_REPLACED}, {_RUNS}\]",
-        rf"\[({_REPLACED}, ){{2,}}{_RUNS}\]",
+        rf"\[{REPLACED}, {RUNS}\]",
+        rf"\[({REPLACED}, ){{2,}}{RUNS}\]",
     ),
     Meant(
         r"end\.json/tasks/.*/Err",
@@ -177,8 +174,8 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r"end\.json/tasks/[^/]*",
         "the history of a job has an end, as that of any service; dockerd keeps all runs",
-        rf"\[({_RUN}, ){{4}}{_RUN}\]",
-        rf"\[({_RUN}, ){{5,}}{_RUN}\]",
+        rf"\[({RUN}, ){{4}}{RUN}\]",
+        rf"\[({RUN}, ){{5,}}{RUN}\]",
     ),
     Meant(
         r"end\.json/containers/.*/HostConfig/Mounts/\d/VolumeOptions/(Labels|DriverConfig)",
@@ -214,8 +211,8 @@ MEANT: tuple[Meant, ...] = (
         r"end\.json/tasks/[^/]*",
         "a service that grows again begins its slots anew; dockerd keeps old tasks of a slot that has given up, and "
         "starts none there",
-        rf"\[({_GIVEN_UP}, )+{_GIVEN_UP}\]",
-        rf"\[({_GIVEN_UP}, )*{_GIVEN_UP}\]",
+        rf"\[({GIVEN_UP}, )+{GIVEN_UP}\]",
+        rf"\[({GIVEN_UP}, )*{GIVEN_UP}\]",
     ),
     Meant(
         r"end\.json/tasks/.*",
@@ -294,292 +291,6 @@ MEANT: tuple[Meant, ...] = (
         dockerd=r"\(absent\)",
     ),
 )
-_PROVEN = "with start-first, what serves stays until the new task has proven itself"
-_STOPPED = r"{[^{}]*'State': 'shutdown'[^{}]*(?:{}[^{}]*)?}"
-_OVER = r"{[^{}]*(?:{}[^{}]*)?'wanted': 'shutdown'}"
-_NUMBERED = r"'([\w-]+-\d|(T=)?\d(-\S+)?)'"
-_PENDING = r"{[^{}]*'State': 'pending'[^{}]*(?:{}[^{}]*)?}"
-WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
-    (
-        r"max_replicas_per_node|--replicas-max-per-node",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "which slot gets the place that an update sets free on a full node is chance",
-                rf"\[{_STOPPED}, {_PENDING}\]",
-                rf"\[{_PENDING}\]",
-            ),
-        ),
-    ),
-    (
-        r"--mode (replicated|global)-job",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "a job has no updates; dockerd says of its rollback for ever that it has begun",
-                "None",
-                "'(rollback_started|manually requested rollback)'",
-            ),
-        ),
-    ),
-    (
-        r'--mode global |"mode": "global"',
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "a rollback ends, also of a global service whose tasks have all given up",
-                r"'rollback(_completed|_paused| completed)'|'(rollback|update) paused due to failure .*'",
-                r"'(rollback_started|manually requested rollback|update rolled back due to failure .*)'",
-            ),
-        ),
-    ),
-    (
-        r"service rollback[\s\S]*service rollback",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "a rollback to what the tasks are already has ended, also while some wait for a node",
-                r"'rollback[_ ]completed'",
-                r"'(rollback_started|manually requested rollback)'",
-            ),
-        ),
-    ),
-    (
-        r"service (scale|update .*--replicas)",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "of slots that have all given up the first stays; dockerd keeps any, and may have to update it yet",
-                "None",
-                r"'(paused|update paused due to failure or early termination of task .*)'",
-            ),
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "a slot that comes back has all of its attempts; dockerd counts those of before",
-                rf"\[({_ENDED}, )+{_ENDED}\]",
-                rf"\[({_ENDED}, )*{_ENDED}\]",
-            ),
-        ),
-    ),
-    (
-        r"(?s)(?=.*start-first).*--health-(cmd|interval)",
-        (
-            Meant(
-                r"end\.json/(containers|sees)/.*",
-                "the old container is there until the new one is healthy; which of the two is compared is chance",
-            ),
-        ),
-    ),
-    (
-        r"--(?:config|secret) source=([^,]+),\S*mode=[\s\S]*-add (source=)?\1",
-        (
-            Meant(
-                r"end\.json/sees/.*/files/.*",
-                "a config or secret at two places has owner and mode of each; dockerd has a single file for both",
-                "'regular file .*'",
-                "'regular file .*'",
-            ),
-        ),
-    ),
-    (
-        r"--publish-add",
-        (
-            Meant(
-                r"end\.json/tasks/.*/networks",
-                "a task that failed before the port came was not on the port's network; which did so is chance",
-                r"\[\]",
-                r"\['ingress'\]",
-            ),
-        ),
-    ),
-    (
-        r"service update[\s\S]*service update",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "how far an update came before the next one is chance",
-                rf"\[({_ENDED}, )*{_ENDED}\]",
-                rf"\[({_ENDED}, )*{_ENDED}\]",
-            ),
-        ),
-    ),
-    (
-        r"service update[\s\S]*service (update|rollback)",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "which slots two updates that fail begin with is chance",
-                rf"\[({_REPLACED}, )*{_RUNS}\]",
-                rf"\[({_REPLACED}, )*({_GIVEN_UP}, )*{_GIVEN_UP}\]",
-                ends=True,
-            ),
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "how far an update came before the next one is chance",
-                rf"\[({_REPLACED}, )*{{(?!.*}}, {{'Err').*'wanted': 'running'}}\]",
-                rf"\[({_REPLACED}, )*{{(?!.*}}, {{'Err').*'wanted': 'running'}}\]",
-            ),
-        ),
-    ),
-    (
-        r"(?s)(?=.*--mode global).*--reserve",
-        (
-            Meant(
-                r"end\.json/(tasks|services)/.*",
-                "a task that no node can take waits; dockerd places it on its node all the same, and rejects it there",
-                r"'(pending|insufficient resources on \d+ node|running|complete|updating|"
-                r"update in progress|pending task .*)'",
-                r"'(rejected|shutdown|(update )?paused.*|assigned node .*|task rejected by constraint enforcer)'",
-            ),
-        ),
-    ),
-    (
-        r"--endpoint-mode",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "another endpoint mode replaces no task, so none can fail",
-                "None",
-                "'(update )?paused.*'",
-            ),
-        ),
-    ),
-    (
-        r"Task\.Slot[\s\S]*(service (update|scale)|stack deploy)",
-        (
-            Meant(
-                r"end\.json/containers/.*/Config/(Hostname|Env/\d+)|"
-                r"end\.json/sees/.*/(environment/(T|HOSTNAME)|hosts/.*|process/hostname)",
-                "which slots dockerd updates first, or removes, is chance; a template shows their numbers",
-                _NUMBERED,
-                _NUMBERED,
-            ),
-        ),
-    ),
-    (
-        r"node\.labels\.\$N[\s\S]*node update --label-rm",
-        (
-            Meant(
-                r"end\.json/tasks/.*/code",
-                "a task that had to leave its node tells how its container ended",
-                "137",
-                "0",
-            ),
-        ),
-    ),
-    (
-        "dnsrr",
-        (
-            Meant(
-                r"end\.json/sees/.*/dns/.*",
-                "a service has no virtual address in the DNS any more once its endpoint mode is dnsrr",
-                r"'<[^ ]+ on [^ ]+>( <[^ ]+ on [^ ]+>)*'",
-                r"'(<[^ ]+ on [^ ]+> )*<overlay>'",
-            ),
-        ),
-    ),
-    (
-        r"--network-add",
-        (
-            Meant(
-                r"end\.json/sees/.*/dns/.*|end\.json/services/.*/Networks/\d/Aliases/\d|end\.json/tasks/.*/networks/\d",
-                "the docker CLI sorts networks by their ids, which are chance",
-                "'.*'",
-                "'.*'",
-            ),
-        ),
-    ),
-    (
-        r"service update[\s\S]*service (scale|update)",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "an update that waits for a node is told, also if the same spec is sent again meanwhile",
-                r"'(updating|update in progress)'",
-                "None",
-            ),
-        ),
-    ),
-    (
-        r"(?s)(?=.*start-first)(?=.*(--generic-resource|--constraint|--reserve)).*service rollback",
-        (
-            Meant(
-                r"end\.json/services/.*/update/(State|Message)",
-                "with start-first, an old task without a node goes at once, and a rollback makes one",
-                r"'(rollback_started|manually requested rollback)'",
-                r"'rollback[_ ]completed'",
-            ),
-        ),
-    ),
-    (
-        "--availability",
-        (
-            Meant(
-                r"end\.json/tasks/.*/Err",
-                "why a task waits is told anew when the node changes",
-                r"'no suitable node .*not available for new tasks.*",
-                r"'no suitable node .*",
-            ),
-        ),
-    ),
-    (
-        r"--(availability|constraint|generic-resource|reserve)|constraints",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "tasks that never had a node push no others out of the history of their slot",
-                rf"\[({_OVER}, )+{_PENDING}\]",
-                rf"\[({_OVER}, )*{_PENDING}\]",
-            ),
-        ),
-    ),
-    (
-        "health",
-        (Meant(r"end\.json/tasks/.*/code", "an unhealthy container fails its task before it has ended", "0", "137"),),
-    ),
-    (  # a new version that ends at once leaves dockerd without a running task
-        "start-first",
-        (
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "with start-first, an old task without a node serves nobody, and goes at once",
-                rf"\[({_STOPPED}, )*{_PENDING}\]",
-                rf"\[({_STOPPED}, )*{_PENDING}, {_PENDING}\]",
-            ),
-            Meant(
-                r"end\.json/tasks/.*/State",
-                "with start-first, an old task that does not run yet serves nobody, and goes at once; dockerd has both",
-                "'shutdown'",
-                "'starting'",
-                ends=True,
-            ),
-            Meant(r"end\.json/(containers|sees)/[^/]*", _PROVEN, r"{.*", r"\(absent\)"),
-            Meant(
-                r"end\.json/tasks/[^/]*",
-                "a new version that can't run is not tried again once its update has paused, while the old one serves",
-                rf"\[{_RUNS}, {_GIVEN_UP}\]",
-                rf"\[{_RUNS}, {_GIVEN_UP}(, {_GIVEN_UP})+\]",
-            ),
-            Meant(r"end\.json/tasks/.*/(State|wanted)", _PROVEN, "'running'", "'shutdown'"),
-            Meant(r"end\.json/tasks/.*/Message", _PROVEN, "'started'", "'shutdown'"),
-            Meant(r"end\.json/tasks/.*/code", _PROVEN, "0", "137"),
-        ),
-    ),
-    (
-        r"(stack deploy|service update)[\s\S]*(--constraint-add|constraints)",
-        (
-            Meant(
-                r"end\.json/tasks/.*",
-                "until its update a task keeps to the constraints it was made with; dockerd stops all that miss the "
-                "new ones as soon as any node changes",
-                r"(?!.*no longer meets).*",
-                r".*'?assigned node no longer meets constraints'?.*",
-                ends=True,
-            ),
-        ),
-    ),
-)
-"""What is meant in sequences in which such an expression is found."""
 _PARTS = Meant(".*", "errors don't name the codes by which dockerd's own parts talk to each other")
 
 
