@@ -228,8 +228,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     ports: list[PortConfig] = []
     """Ports of mode host, published while the container runs."""
     ran_at: int = 0
-    """The time of the first status RUNNING, by the node's clock; 0: none. Nodes of earlier releases leave it to
-    managers, who hear of a run only if that status reaches them before the next."""
+    """The time of the first status RUNNING, by the node's clock; 0: none. Nodes of earlier releases don't send
+    the time. A manager then notes the time itself, and misses a run whose status RUNNING never arrived."""
 
 
 class Task(Record, frozen=True, kw_only=True):
@@ -259,7 +259,7 @@ class Task(Record, frozen=True, kw_only=True):
     generic_resources: list[GenericResource] = []
     """The task's resources from its node."""
     failures: int = 0
-    """So many tasks of the slot ended soon after their start, one after the other, before this task."""
+    """The number of predecessors in a row that ended soon after their start."""
     failing_since: int = 0
     """When the first of them ended, ns."""
     home: str = ""

@@ -290,7 +290,7 @@ def _release(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> None:
 def _due(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> bool:
     """Whether a task held at READY is due; otherwise the plan has the time of the next look.
 
-    A task that fails before its time gets a successor only at that time. Otherwise a task with a failing preparation
+    A held task that fails gets its successor only after the restart delay. Otherwise a task with a failing preparation
     would be tried again without any delay.
     """
     if task.desired_state is not TaskState.READY:

@@ -104,7 +104,7 @@ def _advance(
         )
         return UpdatePlan(frozenset(), done)
     room = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)
-    # A new update may come during another: slots that are just starting go first, so that no others are empty besides.
+    # An update may interrupt an earlier update. Slots that are starting serve nobody yet, so they are replaced first.
     order = sorted(dirty, key=lambda key: not _starting(slots[key]))
     return UpdatePlan(frozenset(order[:room]), status, wake_at)
 
