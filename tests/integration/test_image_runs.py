@@ -56,3 +56,13 @@ def test_an_image_of_127_layers_starts(monkeypatch: pytest.MonkeyPatch, way: str
     with running() as api:
         load(api, "high", [files({f"of/{number}": b""}) for number in range(126)])
         assert api.output("sh", "-c", "ls /of | wc -l; pwd", Image="high").split() == ["126", "/"]
+
+
+def test_a_container_is_committed_whole_after_its_image_was_removed_by_force(api: Api) -> None:
+    load(api, "removed", [files({"of/image": b"image\n"})])
+    container = api.run("", "sh", "-c", "echo container >/of/container", Image="removed")
+    api.ok("POST", f"/containers/{container}/wait")
+    api.ok("DELETE", "/images/removed", force=1)
+    api.ok("POST", "/commit", container=container, repo="rescued")
+    api.ok("DELETE", f"/containers/{container}")
+    assert api.output("cat", "/of/image", "/of/container", Image="rescued").split() == ["image", "container"]

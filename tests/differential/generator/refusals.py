@@ -16,6 +16,10 @@ _NOT_YET = (
     r"information|error while mounting volume|unable to find (user|group)|but it is not a shared)\b.*"
 )
 """dockerd has made the container. Its start is still to come, or has failed, maybe for another fault."""
+_MADE = rf"{_NOT_YET}|.*OCI runtime create failed: .*"
+"""The same of `shoald`, whose runtime has other words."""
+_START = r"(run|start|restart)\.err|end\.json/containers/.*/State/Error"
+"""The places that tell why a start has failed."""
 
 REFUSALS: tuple[Meant, ...] = (
     Meant(
@@ -25,13 +29,13 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"(run|start)\.err",
+        _START,
         "a domain name beside the host's names is left out, with a warning",
         dockerd=r".*sysctl \"kernel\.domainname\" is not in a separate kernel namespace.*",
         ends=True,
     ),
     Meant(
-        r"(end\.json/containers/.*/State/Error|(run|start|restart)\.err)",
+        _START,
         "the words are crun's",
         r".*OCI runtime .*",
         _FAILED,
@@ -61,7 +65,7 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"(run|start)\.err",
+        _START,
         "the words are the kernel's",
         r".*annot assign requested address.*",
         r".*annot assign requested address.*",
@@ -74,10 +78,10 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"(run|start)\.err",
+        _START,
         "there is no proxy in user space whose start could fail",
-        r".*failed to bind host port for \S+/sctp: protocol not supported\.\n+",
-        r".*error starting userland proxy: failed to listen on \S+: protocol not supported\.\n+",
+        r".*failed to bind host port for \S+/sctp: protocol not supported\W*",
+        r".*error starting userland proxy: failed to listen on \S+: protocol not supported\W*",
     ),
     Meant(
         r"exec\.(err|out)|end\.json/sees/.*/refused/runtime",
@@ -151,13 +155,6 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"(run|start)\.err",
-        "a domain of one's own changes nothing on the host",
-        _TAKEN,
-        r'.*sysctl "kernel.domainname" is not in a separate kernel namespace.*',
-        ends=True,
-    ),
-    Meant(
         r"(run|create)\.err",
         "a setting of the host's namespace is refused at once, not by the start",
         r".*sysctl '.*' is not allowed in the host's \w+ namespace.*",
@@ -177,7 +174,7 @@ REFUSALS: tuple[Meant, ...] = (
         r".*\[FATAL tini \(\d+\)\].*",
     ),
     Meant(
-        r"(run|start|restart)\.err",
+        _START,
         "crun sets the limits that the machine allows",
         dockerd=r".*error setting rlimit type \d+: operation not permitted.*",
         ends=True,
@@ -234,7 +231,7 @@ REFUSALS: tuple[Meant, ...] = (
         _FAILED,
         ends=True,
     ),
-    Meant(r"(run|start|restart)\.err", "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
+    Meant(_START, "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
     Meant(
         r"(run|create)\.err",
         "the text names the place in the container, not that on the host",
@@ -315,7 +312,7 @@ REFUSALS: tuple[Meant, ...] = (
     Meant(
         r"(run|create)\.err",
         "`--volumes-from` leaves out a tmpfs however it was made; dockerd looks for a volume of that name",
-        _TAKEN,
+        _MADE,
         r".*get: no such volume.*",
         ends=True,
     ),
@@ -326,9 +323,16 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"(run|start)\.err|end\.json/containers/.*/State/Error",
+        _START,
         "of two containers that don't run each engine names another",
         r".*Cannot link to a non running container.*",
         r".*failed to join \w+ namespace: container .* is not running.*",
+    ),
+    Meant(
+        r"commit\.err",
+        "a container can be committed also after `rmi -f` of its image",
+        r"\n?",
+        r".*failed to get digest sha256:\w+: open \S+/imagedb/content/\S+: no such file or directory\s*",
+        ends=True,
     ),
 )
