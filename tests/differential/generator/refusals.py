@@ -10,11 +10,13 @@ _FAILED = (
 )
 _TAKEN = r"(?!.*Error response from daemon).*"
 """No refusal. The container's program may have said something."""
-_NOT_YET = (
-    rf"{_TAKEN}|{_FAILED}|.*(failed to set up container networking|failed to initialize logging driver|failed to join "
-    r"\w+ namespace|joining network namespace|Cannot link to a non running container|error gathering device "
-    r"information|error while mounting volume|unable to find (user|group)|but it is not a shared)\b.*"
+_NO_START = (
+    rf"{_FAILED}|.*(failed to initialize logging driver|failed to join \w+ namespace|joining network namespace|"
+    r"Cannot link to a non running container|error gathering device information|error while mounting volume|"
+    r"unable to find (user|group)|uids and gids must be in range|but it is not a shared)\b.*"
 )
+"""dockerd's start has failed, and not for a network."""
+_NOT_YET = rf"{_TAKEN}|{_NO_START}|.*failed to set up container networking\b.*"
 """dockerd has made the container. Its start is still to come, or has failed, maybe for another fault."""
 _MADE = rf"{_NOT_YET}|.*OCI runtime create failed: .*"
 """The same of `shoald`, whose runtime has other words."""
@@ -53,9 +55,9 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(
         r"(run|create)\.err",
-        "of two wrong wishes, the one that is wrong by itself is told before a link to no container",
-        r".*(Range of blkio weight|max-file cannot be).*",
-        r".*could not get container for .*",
+        "a wish that only this engine refuses is told before a name that is missing or taken",
+        r".*(Range of blkio weight|max-file cannot be|invalid IPC mode: container:\W|'a:/data' mount path must be).*",
+        r".*(could not get container for |No such (container|image): |Conflict\. The container name ).*",
     ),
     Meant(
         r"(run|create)\.err",
@@ -225,10 +227,10 @@ REFUSALS: tuple[Meant, ...] = (
         r".*(No such container|network .* not found).*",
     ),
     Meant(
-        r"run\.err",
-        "a network that is missing, or can't be joined, is told before a command that can't be",
+        _START,
+        "a network that is missing, or can't be joined, is told before other faults of a start",
         r".*(network .* not found|failed to set up container networking: ).*",
-        _FAILED,
+        _NO_START,
         ends=True,
     ),
     Meant(_START, "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
@@ -250,6 +252,13 @@ REFUSALS: tuple[Meant, ...] = (
         "a link without a container is no link",
         r".*bad format for links: :.*",
         r".*could not get container for : invalid name.*",
+    ),
+    Meant(
+        r"(run|create)\.err",
+        "a link without a container is no link, also on a network where dockerd looks for no target",
+        r".*bad format for links: :.*",
+        _NOT_YET,
+        ends=True,
     ),
     Meant(
         r"(run|create)\.err",

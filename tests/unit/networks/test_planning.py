@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
-from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
+from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from worker.engine.containers.life.joining import without_ipv6
 from worker.engine.networks import addresses, checking, planning, publishing
 from worker.engine.networks.catalog import Catalog
@@ -126,6 +127,34 @@ def test_what_earlier_releases_took_is_refused_to_new_containers_alone(name: str
     with pytest.raises(InvalidArgument, match=f"invalid config for network {name}"):
         checking.check(request, made, NetworkConfig())
     assert checking.check(request, made, NetworkConfig(), stored=True) == [network]
+
+
+def _later(**addresses: Any) -> dict[str, Any]:
+    return {"endpoints": {"later": EndpointSettings(ipam_config=EndpointIPAMConfig(**addresses))}}
+
+
+@pytest.mark.parametrize(
+    ("wish", "text"),
+    [
+        (_later(ipv4_address="x"), "network later: invalid endpoint settings:\ninvalid IPv4 address: x$"),
+        (_later(ipv6_address="10.1.1.1"), "invalid IPv6 address: 10.1.1.1$"),
+        (_later(link_local_ips=["x"]), "invalid link-local IP address: x$"),
+        ({"dns": ["nope"]}, "nope"),
+        ({"extra_hosts": ["h:nope"]}, "nope"),
+        ({"mac_address": "nope"}, "nope"),
+        ({"ports": {"80/tcp": [PortBinding(host_port="70000")]}}, "70000"),
+    ],
+)
+def test_a_missing_network_excuses_no_impossible_setting(catalog: Catalog, wish: dict[str, Any], text: str) -> None:
+    request = NetworkRequest("c" * 64, "web", "web", mode="later", **wish)
+    with pytest.raises(InvalidArgument, match=text):
+        checking.check(request, catalog, NetworkConfig())
+
+
+def test_any_address_may_be_asked_of_a_missing_network(catalog: Catalog) -> None:
+    wish = _later(ipv4_address="192.0.2.9", ipv6_address="2001:db8::9", link_local_ips=["fe80::9"])
+    with pytest.raises(NotFound, match="network later not found"):
+        checking.check(NetworkRequest("c" * 64, "web", "web", mode="later", **wish), catalog, NetworkConfig())
 
 
 def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> None:

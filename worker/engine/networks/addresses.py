@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple
 
@@ -37,45 +37,65 @@ class Complaint(NamedTuple):
 def wished(record: NetworkRecord, settings: EndpointSettings, catalog: Catalog) -> Wish:
     """The addresses that a container asks for on a network. Raises InvalidArgument with all faults of the settings."""
     ipam = settings.ipam_config or EndpointIPAMConfig()
-    no_addresses: list[Complaint] = []
-    elsewhere: list[Complaint] = []
+    unsupported: list[Complaint] = []
     if record.predefined and (ipam.ipv4_address or ipam.ipv6_address):
-        no_addresses.append(_same("user specified IP address is supported on user defined networks only"))
+        unsupported.append(_same("user specified IP address is supported on user defined networks only"))
     if record.predefined and settings.aliases:
-        no_addresses.append(_same("network-scoped alias is supported only for containers in user defined networks"))
+        unsupported.append(_same("network-scoped alias is supported only for containers in user defined networks"))
+    wish, no_addresses = _read(ipam, record)
+    _refuse([*unsupported, *no_addresses, *_outside(record, ipam, wish, catalog)])
+    return wish
+
+
+def check_form(settings: EndpointSettings) -> None:
+    """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `wished` does."""
+    _refuse(_read(settings.ipam_config or EndpointIPAMConfig(), None)[1])
+
+
+def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[Wish, list[Complaint]]:
+    """The texts that are addresses, and a complaint for each other text."""
+    wrong: list[Complaint] = []
     address, address6, link_local = None, None, []
     if ipam.ipv4_address:
         try:
             address = parse_address("IPv4Address", ipam.ipv4_address)
         except InvalidArgument as error:
-            no_addresses.append(Complaint(f"invalid IPv4 address: {ipam.ipv4_address}", error.message))
-        if record.predefined or record.without_ipv4:
-            elsewhere.append(_same(_NO_SUBNET))
-        elif address is None or address not in catalog.subnets[record.id].network:
-            elsewhere.append(_elsewhere(ipam.ipv4_address))
+            wrong.append(Complaint(f"invalid IPv4 address: {ipam.ipv4_address}", error.message))
     if ipam.ipv6_address:
         try:
             address6 = parse_address6("IPv6Address", ipam.ipv6_address)
         except InvalidArgument as error:
-            no_addresses.append(Complaint(f"invalid IPv6 address: {ipam.ipv6_address}", error.message))
-        subnet = catalog.subnets6.get(record.id)
-        if record.predefined:
-            elsewhere.append(_same(_NO_SUBNET))
-        elif subnet is None:
-            once = f"invalid IPv6Address {ipam.ipv6_address}: network {record.name} has no IPv6"
-            elsewhere.append(Complaint(_NO_SUBNET, once))
-        elif address6 is None or address6 not in subnet.network:
-            elsewhere.append(_elsewhere(ipam.ipv6_address))
+            wrong.append(Complaint(f"invalid IPv6 address: {ipam.ipv6_address}", error.message))
     for text in ipam.link_local_ips or ():
         try:
             link_local.append(_link_local(record, text))
         except InvalidArgument as error:
-            no_addresses.append(Complaint(error.message, error.once))
-    if wrong := [*no_addresses, *elsewhere]:
+            wrong.append(Complaint(error.message, error.once))
+    return Wish(address, address6, tuple(link_local)), wrong
+
+
+def _outside(record: NetworkRecord, ipam: EndpointIPAMConfig, wish: Wish, catalog: Catalog) -> Iterator[Complaint]:
+    """A complaint for each requested address that is in no subnet of the network."""
+    if ipam.ipv4_address:
+        if record.predefined or record.without_ipv4:
+            yield _same(_NO_SUBNET)
+        elif wish.address is None or wish.address not in catalog.subnets[record.id].network:
+            yield _elsewhere(ipam.ipv4_address)
+    if ipam.ipv6_address:
+        subnet = catalog.subnets6.get(record.id)
+        if record.predefined:
+            yield _same(_NO_SUBNET)
+        elif subnet is None:
+            yield Complaint(_NO_SUBNET, f"invalid IPv6Address {ipam.ipv6_address}: network {record.name} has no IPv6")
+        elif wish.address6 is None or wish.address6 not in subnet.network:
+            yield _elsewhere(ipam.ipv6_address)
+
+
+def _refuse(wrong: list[Complaint]) -> None:
+    if wrong:
         mark = "* " if len(wrong) > 1 else ""
         lines = [f"{mark}{each.now}" for each in wrong]
         raise InvalidArgument("\n".join(["invalid endpoint settings:", *lines]), once=wrong[0].once)
-    return Wish(address, address6, tuple(link_local))
 
 
 _NO_SUBNET = "user specified IP address is supported only when connecting to networks with user configured subnets"
@@ -92,14 +112,14 @@ def _elsewhere(address: str) -> Complaint:
     )
 
 
-def _link_local(record: NetworkRecord, text: str) -> str:
+def _link_local(record: NetworkRecord | None, text: str) -> str:
     try:
         address = ip_address(text)
     except ValueError:
         address = None
     wrong = f"IP address: {text}"
     if address is not None and address.is_link_local and "%" not in text:
-        if address.version == 4 or record.ipv6 or not record.joinable:
+        if record is None or address.version == 4 or record.ipv6 or not record.joinable:
             return str(address)
         wrong += f": network {record.name} has no IPv6"
     raise InvalidArgument(f"invalid link-local {wrong}", once=f"invalid link local {wrong}")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
+from api.errors import InvalidArgument, NotFound
 from api.types.endpoint import EndpointSettings
 from worker.engine.networks import addresses, endpointoptions, planning, ports
 from worker.engine.networks.catalog import Catalog
@@ -70,7 +70,12 @@ def check(
         stored: the container exists. Earlier releases took aliases on the default bridge, and any wish on `host` and
             `none`: such containers must start.
     """
-    networks = planning.wanted_networks(request, catalog)
+    try:
+        networks = planning.wanted_networks(request, catalog)
+    except NotFound:
+        if not stored:
+            _check_without_networks(request, config)
+        raise
     for network in networks:
         settings = planning.settings_for(network, request)
         if stored:
@@ -78,16 +83,28 @@ def check(
         if not network.is_overlay and (network.joinable or not stored):
             with _config_of(network.name):
                 addresses.wished(network, settings, catalog)
+    publishing = [network for network in networks if network.bridge and not network.internal]
+    _check_own(request, config, ipv6=not publishing or any(network.ipv6 for network in publishing))
+    return networks
+
+
+def _check_without_networks(request: NetworkRequest, config: NetworkConfig) -> None:
+    """A container may be made before its network. Refuse the settings that no network could make right."""
+    for name, settings in request.endpoints.items():
+        with _config_of(name):
+            addresses.check_form(settings)
+    _check_own(request, config, ipv6=True)
+
+
+def _check_own(request: NetworkRequest, config: NetworkConfig, *, ipv6: bool) -> None:
+    """Check the settings that belong to the container, not to an endpoint."""
     texts.check_dns(request.dns)
     for entry in request.extra_hosts:
         texts.parse_extra_host(entry, ["0.0.0.0"])
     if request.mac_address:
         addresses.check_mac(request.mac_address)
-    publishing = [network for network in networks if network.bridge and not network.internal]
-    ipv6 = not publishing or any(network.ipv6 for network in publishing)
     ports.wishes(
         request.ports, request.exposed, request.publish_all, config.ip, ipv6=ipv6, carried=config.userland_proxy
     )
     for key in request.exposed:
         ports.normal(key)
-    return networks
