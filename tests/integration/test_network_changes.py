@@ -65,6 +65,16 @@ def test_links_on_the_default_bridge_follow_a_rename(api: Api) -> None:
     assert f"{address(api, web, 'bridge')}\tdb" in api.exec(linking, "cat", "/etc/hosts")[1]
 
 
+def test_a_link_leads_to_the_owner_of_a_shared_network_and_outlives_the_named_container(api: Api) -> None:
+    owner = api.run("owner")
+    api.run("guest", host={"NetworkMode": "container:owner"})
+    linking = api.create("linking", host={"Links": ["guest"]})
+    assert api.inspect(linking)["HostConfig"]["Links"] == ["/owner:/linking/guest"]
+    api.ok("DELETE", "/containers/guest", force=1)
+    api.ok("POST", f"/containers/{linking}/start")
+    assert f"{address(api, owner, 'bridge')}\tguest" in api.exec(linking, "cat", "/etc/hosts")[1]
+
+
 def test_a_link_from_the_default_bridge_to_another_network_says_what_is_wrong(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "own"})
     api.run("srv", host={"NetworkMode": "own"})

@@ -138,9 +138,8 @@ class Creator:
         kit, host, config = self._kit, record.host_config, record.config
         check_options(host)
         wishes = self._wishes(record, options)
-        for target, _ in check_links(host):
-            if on_default_bridge(host):  # on other networks the embedded DNS finds the name later
-                self._linked(target)
+        if check_links(host) and on_default_bridge(host):  # on other networks the embedded DNS finds the name later
+            host = msgspec.structs.replace(host, links=[self._linked(link) for link in host.links or ()])
         check_ahead(host)
         check_files(host.log_config)
         for destination, text in (host.tmpfs or {}).items():
@@ -181,11 +180,16 @@ class Creator:
         }
         return msgspec.structs.replace(host, **found)
 
-    def _linked(self, name: str) -> None:
+    def _linked(self, link: str) -> str:
+        """The link as it is kept. A link to a container that shares a network leads to the network's owner, and
+        outlives the named container. Raises InvalidArgument."""
+        name, alias = parse_link(link)
         try:
-            check_target(self._kit.store.network_owner(name).record.host_config)
+            owner = self._kit.store.network_owner(name)
         except NotFound as error:
             raise InvalidArgument(f"could not get container for {name}: {error.message}") from None
+        check_target(owner.record.host_config)
+        return link if owner is self._kit.store.get(name) else f"{owner.record.name}:{alias}"
 
     def _other(self, reference: str) -> Container:
         """A container named in the request. Raises InvalidArgument: on a NotFound, clients would pull the image."""
