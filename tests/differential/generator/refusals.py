@@ -137,6 +137,13 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
+        r"network connect\.err",
+        "`none` is refused also beside a network that is not there yet",
+        r".*one of the networks in private \(none\) mode\n?",
+        r"\n?",
+        ends=True,
+    ),
+    Meant(
         r"(run|create|network connect)\.err",
         "an address may be asked for wherever it is free",
         r".*no configured subnet or ip-range contain.*",

@@ -199,6 +199,14 @@ def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: Catalog) -> No
     assert catalog.subnets[made.id].used == before
 
 
+def test_a_full_network_is_named(catalog: Catalog) -> None:
+    made = plan(catalog, IPAMConfig(subnet="10.9.0.0/30"), ipv6=False)
+    addresses.allocate(made, addresses.Wish(), catalog)
+    with pytest.raises(Unavailable) as refused:
+        addresses.allocate(made, addresses.Wish(), catalog)
+    assert refused.value.message == f"no available IPv4 addresses on this network's address pools: six ({made.id})"
+
+
 def test_names_are_answered_in_the_family_that_is_asked_for() -> None:
     table = NameTable()
     there = EndpointRecord(

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from api.errors import InvalidArgument
+from api.errors import InvalidArgument, Unavailable
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.wire.ipam import parse_address, parse_address6
 from worker.engine.networks.catalog import Catalog
@@ -138,12 +138,15 @@ def allocate(
     """All or none. Raises Conflict (in use), InvalidArgument, Unavailable."""
     subnet = catalog.subnets.get(record.id)
     subnet6 = None if without_ipv6 else catalog.subnets6.get(record.id)
-    address = subnet.allocate(wish.address) if subnet is not None else None
+    address = None
     try:
+        address = subnet.allocate(wish.address) if subnet is not None else None
         return address, subnet6.allocate(wish.address6) if subnet6 is not None else None
-    except BaseException:
+    except BaseException as error:
         if subnet is not None and address is not None:
             subnet.release(address)
+        if isinstance(error, Unavailable):  # a container may have several networks
+            raise Unavailable(f"{error.message}: {record.name} ({record.id})", once=error.message) from None
         raise
 
 
