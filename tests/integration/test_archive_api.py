@@ -155,6 +155,14 @@ def test_a_readonly_root(api: Api) -> None:
     assert api("PUT", "/containers/box/archive", packed(a=b"1"), path="/v").status == 200
 
 
+def test_a_readonly_tmpfs(api: Api) -> None:
+    mounts = [{"Type": "tmpfs", "Target": "/tmp", "ReadOnly": True}, {"Type": "volume", "Target": "/etc"}]
+    api.at("1.44").create("box", host={"Mounts": mounts})
+    refused = api("PUT", "/containers/box/archive", packed(a=b"1"), path="/tmp")
+    assert (refused.status, refused.message) == (403, "mounted volume is marked read-only")
+    assert api("PUT", "/containers/box/archive", packed(a=b"1"), path="/etc").status == 200
+
+
 def test_a_new_containers_volume_is_filled_first(api: Api) -> None:
     api.create("box", Volumes={"/etc": {}})
     found = names(api("GET", "/containers/box/archive", path="/etc"))

@@ -345,6 +345,13 @@ REFUSALS: tuple[Meant, ...] = (
         r".*failed to join \w+ namespace: container .* is not running.*",
     ),
     Meant(
+        r"cp\.err",
+        "nothing is copied below a tmpfs into a root that is read-only",
+        r".*mounted volume is marked read-only\n?",
+        r"\n?",
+        ends=True,
+    ),
+    Meant(
         r"commit\.err",
         "a container can be committed also after `rmi -f` of its image",
         r"\n?",

@@ -28,7 +28,7 @@ from base.ids import hex_id
 from base.offload import Pool
 from worker.engine.containers.kit import Kit
 from worker.engine.containers.life.filling import Filler
-from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.model import ContainerRecord, MountRecord
 from worker.engine.containers.root.inroot import make_directories, make_working_directory, read_text
 from worker.engine.containers.root.rootfs import Rootfs
 from worker.engine.containers.store import Container
@@ -133,8 +133,10 @@ class Archiver:
         root = view.root
         directory = _open_target(root, place, called)
         try:
-            if os.fstatvfs(directory).f_flag & os.ST_RDONLY:
-                what = "mounted volume" if _on_volume(place, record) else "container rootfs"
+            mount = _mount_of(place, record)
+            closed_tmpfs = mount is not None and mount.type == "tmpfs" and not mount.rw  # the view has no tmpfs
+            if closed_tmpfs or os.fstatvfs(directory).f_flag & os.ST_RDONLY:
+                what = "container rootfs" if mount is None else "mounted volume"
                 raise Forbidden(f"{what} is marked read-only")
         finally:
             os.close(directory)
@@ -299,9 +301,10 @@ def _translated(place: Place, called: str) -> Iterator[None]:
         raise NotFound(f"Could not find the file {place.asked} in container {called}") from None
 
 
-def _on_volume(place: Place, record: ContainerRecord) -> bool:
-    path = f"/{place.path}/"
-    return any(path.startswith(f"{mount.destination}/") for mount in record.mounts)
+def _mount_of(place: Place, record: ContainerRecord) -> MountRecord | None:
+    """The innermost mount that holds the place."""
+    around = (mount for mount in record.mounts if f"/{place.path}/".startswith(f"{mount.destination}/"))
+    return max(around, key=lambda mount: len(mount.destination), default=None)
 
 
 def go_mode(mode: int) -> int:
