@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from itertools import dropwhile
 from urllib.parse import quote
 
 from lab.paths import newer
@@ -19,7 +20,7 @@ from tests.differential.compare import Difference, Outcome
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.flags import flags
 from tests.differential.generator.generate import ASKED, Help
-from tests.differential.generator.meant import meant, same_words
+from tests.differential.generator.meant import AFTER_COPY, meant, same_words
 from tests.differential.generator.requested import REQUESTED
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, Sequence
@@ -78,9 +79,8 @@ class Duel:
         """As `play`, with what differed by chance."""
         with ThreadPoolExecutor(2) as pool:
             theirs, ours = pool.map(lambda engine: self._run(sequence, engine), (self.dockerd, self.shoald))
-        more = REQUESTED if any(isinstance(command, Request) for command in sequence) else ()
         names = [name for command in sequence for name in (_name(command), "in vain")]
-        return list(_differences([*names, "end", "left"], ours, theirs, more))
+        return list(_differences([*names, "end", "left"], ours, theirs, _also_meant(sequence)))
 
     def _run(self, sequence: Sequence, engine: Engine) -> list[Outcome]:
         directory = engine.scratch / TAG
@@ -130,6 +130,13 @@ class Duel:
             left = surveyor.clear()
             shutil.rmtree(directory, ignore_errors=True)
         return [*played, replace(survey, out=survey.out.replace(str(directory), "<dir>")), left]
+
+
+def _also_meant(sequence: Sequence) -> tuple[Meant, ...]:
+    """The entries that count only for sequences with certain commands."""
+    requested = any(isinstance(command, Request) for command in sequence)
+    after_copy = "commit" in dropwhile("cp".__ne__, map(_name, sequence))
+    return (*(REQUESTED if requested else ()), *(AFTER_COPY if after_copy else ()))
 
 
 def _name(command: Command) -> str:

@@ -256,6 +256,15 @@ MEANT: tuple[Meant, ...] = (
         dockerd="None",
     ),
 )
+AFTER_COPY: tuple[Meant, ...] = (
+    Meant(
+        r"(rmi|image prune)\.out",
+        "a commit without changes makes no layer; dockerd's `cp` leaves empty mount points in the container",
+        r"(.*\n)?[Dd]eleted: \(digest\)\n.*",
+        r"(.*\n)?([Dd]eleted: \(digest\)\n){2,}.*",
+    ),
+)
+"""For sequences with a `commit` after a `cp`."""
 
 
 def meant(found: Difference, more: tuple[Meant, ...] = ()) -> Meant | None:
