@@ -32,6 +32,8 @@ _CHOSEN6 = re.compile(r"\bfd[0-9a-f]{2}:[0-9a-f:]+")
 """IPv6 addresses that an engine has chosen by itself."""
 _CHOSEN_MAC = re.compile(r"(?<=link/ether )(?!92:d0:c6:)[0-9a-f:]{17}")
 """The same of hardware addresses; values.txt asks for the one that is left."""
+_HOST_SIDE = re.compile(r"\b(sv[0-9a-f]{12}|veth[0-9a-f]{7})\b")
+"""The host's end of a container's link, which `--network host` shows. Each start gives it a new name."""
 
 
 def seen(text: str) -> dict[str, dict[str, Any]]:
@@ -43,7 +45,7 @@ def seen(text: str) -> dict[str, dict[str, Any]]:
     for line in _CHOSEN_MAC.sub("(chosen)", _CHOSEN6.sub("(chosen)", text)).splitlines():
         if line.startswith("== "):
             topic = topics.setdefault(line[3:], {})
-        elif topics:
+        elif topics and not _HOST_SIDE.search(line):
             name, _, value = line.partition("\t")
             value = " ".join(value.split())
             topic[name] = value if name not in topic else [*_listed(topic[name]), value]

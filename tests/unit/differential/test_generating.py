@@ -120,6 +120,11 @@ def test_what_a_container_sees_is_told_by_topic_and_name() -> None:
     assert seen(text) == {"mounts": {"/": "rw overlay", "/data": ["ro", "rw"]}, "links": {}}
 
 
+def test_the_links_of_other_containers_are_left_out_of_the_hosts_network() -> None:
+    text = "== routes\nfe80::/64\tdev eth0\nfe80::/64\tdev vethc5aad01\nfe80::/64\tdev svb6fc75829811 metric 256\n"
+    assert seen(text) == {"routes": {"fe80::/64": "dev eth0"}}
+
+
 def test_a_hardware_address_is_compared_where_it_was_asked_for() -> None:
     text = "== links\neth0\tlink/ether 6e:01:02:03:04:05 brd x\neth1\tlink/ether 92:d0:c6:0a:29:33 brd x\n"
     assert seen(text) == {"links": {"eth0": "link/ether (chosen) brd x", "eth1": "link/ether 92:d0:c6:0a:29:33 brd x"}}
