@@ -3,9 +3,9 @@
 Left out are numbers with fractions, characters in single quotes, and functions as values (`call`).
 """
 
-from base.gotemplate.errors import Failed, TemplateError
+from base.gotemplate.errors import Failed, TemplateError, Unreadable
 from base.gotemplate.run import OUTPUT_MAX, fill
 from base.gotemplate.tokens import OPEN
 from base.gotemplate.values import Record
 
-__all__ = ["OPEN", "OUTPUT_MAX", "Failed", "Record", "TemplateError", "fill"]
+__all__ = ["OPEN", "OUTPUT_MAX", "Failed", "Record", "TemplateError", "Unreadable", "fill"]

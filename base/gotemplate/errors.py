@@ -25,3 +25,7 @@ class TemplateError(Exception):
         self.start = start
         self.action = action
         self.reason = reason
+
+
+class Unreadable(TemplateError):
+    """The template's text is wrong, whatever the values are."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from base.gotemplate import tree
-from base.gotemplate.errors import Failed
+from base.gotemplate.errors import Failed, TemplateError, Unreadable
 from base.gotemplate.functions import BUILTIN, Function
 from base.gotemplate.values import Record, kind, shown, truth
 
@@ -25,10 +25,14 @@ def fill(text: str, data: object, functions: Mapping[str, Function] | None = Non
     Args:
         functions: beside those that every template has; they take texts, and raise Failed.
 
-    Raises: TemplateError.
+    Raises: Unreadable, or another TemplateError if an action fails.
     """
     offered = {**BUILTIN, **(functions or {})}
-    run = _Run(tree.parse(text, offered.keys() | set(_LAZY)), offered)
+    try:
+        templates = tree.parse(text, offered.keys() | set(_LAZY))
+    except TemplateError as error:
+        raise Unreadable(error.start, error.action, error.reason) from None
+    run = _Run(templates, offered)
     run.template("", data)
     return "".join(run.output)
 

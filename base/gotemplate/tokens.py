@@ -87,7 +87,7 @@ def _action(text: str, start: int, at: int) -> tuple[Action, int, bool]:
 
 def _why(text: str, at: int, comment: bool) -> str:
     if at >= len(text):
-        return f"unclosed action: a {OPEN} without its end"
+        return "unclosed action"
     if text[at] in '"`':
         return "unclosed quotes"
     if text.startswith("/*", at):

@@ -169,7 +169,7 @@ def test_tags() -> None:
         assert tag(template, ABOUT) == words
     for template, words in (
         ("{{.Foo}}", 'template: log-tag:1:2: executing "log-tag" at <.Foo>: can\'t evaluate field Foo in type'),
-        ("{{", "unclosed action"),
+        ("{{", "template: log-tag:1: unclosed action"),
         ('{{split 1 "y"}}', "wrong type of argument"),
         ('{{pad "x" 1 9999999}}', "more than 1000 spaces"),
     ):

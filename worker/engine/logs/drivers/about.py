@@ -14,7 +14,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from base import patterns
-from base.gotemplate import Failed, Record, TemplateError, fill
+from base.gotemplate import Failed, Record, TemplateError, Unreadable, fill
 
 DEFAULT_TAG = "{{.ID}}"
 
@@ -91,6 +91,8 @@ def tag(template: str, about: About) -> str:
     )
     try:
         return fill(template or DEFAULT_TAG, known, _FUNCTIONS)
+    except Unreadable as error:
+        raise InvalidArgument(f"template: log-tag:1: {error.reason}") from None
     except TemplateError as error:
         action, why = error.action, error.reason
         if re.fullmatch(r"\.\w+", action):
