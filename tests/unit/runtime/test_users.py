@@ -6,7 +6,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from worker.engine.runtime.spec import User
-from worker.engine.runtime.users import resolve
+from worker.engine.runtime.users import owner, resolve
 
 PASSWD = """root:x:0:0:root:/root:/bin/sh
 # comment
@@ -58,3 +58,21 @@ def test_bad_users_are_named(wish: str, text: str) -> None:
 def test_an_image_without_files_still_has_numbers() -> None:
     assert resolve("1000:1000", "", "").user == User(1000, 1000, (1000,))
     assert resolve("", "", "").user == User(0, 0, (0,))
+
+
+@pytest.mark.parametrize(("wish", "ids"), [("www", (33, 33)), ("5", (5, 0)), ("www:adm", (33, 4)), (":9", (0, 9))])
+def test_the_owner_of_copied_files(wish: str, ids: tuple[int, int]) -> None:
+    assert owner(wish, PASSWD, GROUP) == ids
+
+
+@pytest.mark.parametrize(
+    ("wish", "words"),
+    [
+        ("nosuch", 'user "nosuch" in container: no matching entries in passwd file'),
+        ("2147483648", 'user "2147483648" in container: no matching entries in passwd file'),
+        ("www:nosuch", 'group "nosuch" in container: no matching entries in group file'),
+    ],
+)
+def test_an_unknown_owner_of_copied_files(wish: str, words: str) -> None:
+    with pytest.raises(InvalidArgument, match=f"^failed to look up {words}$"):
+        owner(wish, PASSWD, GROUP)

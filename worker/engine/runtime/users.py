@@ -3,6 +3,7 @@ the caller reads these files safely (inside the root)."""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -58,6 +59,25 @@ def resolve(wish: str, passwd: str, group: str, extra_groups: Sequence[str] = ()
     # primary group (CVE-2022-36109).
     unique = tuple(dict.fromkeys((gid, *additional)))
     return Identity(User(account.uid, gid, unique), account.home or "/")
+
+
+def owner(wish: str, passwd: str, group: str) -> tuple[int, int]:
+    """The uid and gid of files that are copied in for this user. Raises InvalidArgument with the words of dockerd's
+    `cp`, which are not those of a start."""
+    user_part, _, group_part = wish.partition(":")
+    with _looking_up("user", user_part, "passwd"):
+        account = _find_account(user_part or "0", list(_accounts(passwd)))
+    with _looking_up("group", group_part, "group"):
+        return account.uid, _find_gid(group_part, list(_groups(group))) if group_part else account.gid
+
+
+@contextlib.contextmanager
+def _looking_up(kind: str, name: str, file: str) -> Iterator[None]:
+    try:
+        yield
+    except InvalidArgument as error:
+        words = f'failed to look up {kind} "{name}" in container: no matching entries in {file} file'
+        raise InvalidArgument(words, once=error.message) from None
 
 
 def _find_account(name: str, accounts: Sequence[_Account]) -> _Account:

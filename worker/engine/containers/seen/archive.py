@@ -144,8 +144,7 @@ class Archiver:
         if as_user and record.config.user:
             here = Path(f"/proc/self/fd/{root}")
             passwd, group = read_text(here, "/etc/passwd"), read_text(here, "/etc/group")
-            user = users.resolve(record.config.user, passwd, group, []).user
-            owner = (user.uid, user.gid)
+            owner = users.owner(record.config.user, passwd, group)
         remap = self._kit.remap_of(record)
         options = ExtractOptions(
             keep_kinds=keep_kinds,
