@@ -485,6 +485,13 @@ def test_health(api: Api) -> None:
     assert api("POST", "/containers/create", {"Image": "busybox", "Healthcheck": bad}).status == 400
 
 
+def test_a_wrong_address_is_told_before_a_missing_command(api: Api) -> None:
+    body = {"Image": "busybox", "Entrypoint": [""]}
+    wrong = {"NetworkingConfig": {"EndpointsConfig": {"bridge": {"IPAMConfig": {"LinkLocalIPs": ["x"]}}}}}
+    assert api("POST", "/containers/create", body).message == "No command specified"
+    assert api("POST", "/containers/create", body | wrong).message == "invalid link local IP address: x"
+
+
 def test_an_end_during_a_check_is_no_failure_of_the_check(api: Api) -> None:
     millisecond = 1_000_000
     api.create("web", "sleep", "1000", Healthcheck={"Test": ["CMD-SHELL", "echo fine"], "Interval": 2 * millisecond})

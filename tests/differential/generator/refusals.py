@@ -55,9 +55,9 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(
         r"(run|create)\.err",
-        "a wish that only this engine refuses is told before a name that is missing or taken",
+        "a wish that only this engine refuses is told before a missing command, or a name that is missing or taken",
         r".*(Range of blkio weight|max-file cannot be|invalid IPC mode: container:\W|'a:/data' mount path must be).*",
-        r".*(could not get container for |No such (container|image): |Conflict\. The container name ).*",
+        r".*(could not get container for |No such (container|image): |Conflict\. The container name|no command).*",
     ),
     Meant(
         r"(run|create)\.err",

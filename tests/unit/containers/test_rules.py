@@ -23,7 +23,7 @@ from api.types.container import (
 from api.types.endpoint import PortBinding
 from api.types.lenient import decode
 from worker.engine.containers.asked.binds import Bind, parse_bind, parse_volumes_from
-from worker.engine.containers.asked.config import merge_config
+from worker.engine.containers.asked.config import check_command, merge_config
 from worker.engine.containers.asked.detach import DEFAULT_KEYS, DetachScanner, parse_keys
 from worker.engine.containers.asked.hostconfig import (
     check_ahead,
@@ -121,7 +121,7 @@ def test_entrypoint_and_command(fields: dict[str, Any], entrypoint: list[str] | 
 
 def test_no_command_at_all() -> None:
     with pytest.raises(InvalidArgument, match="no command specified"):
-        merged({})
+        check_command(merged({}))
 
 
 def test_the_image_fills_what_is_left_out() -> None:

@@ -28,7 +28,7 @@ from worker.engine.builder.steps.cachemounts import CacheMounts
 from worker.engine.builder.steps.committer import Committer, NewImage
 from worker.engine.builder.steps.runner import BuildContainers, remove_leftovers
 from worker.engine.builder.steps.workspace import Workspace
-from worker.engine.containers.asked.config import merge_config
+from worker.engine.containers.asked.config import check_command, merge_config
 from worker.engine.containers.store import Container
 from worker.engine.images import names
 from worker.engine.images.names import Reference
@@ -237,4 +237,6 @@ def _image_config(config: ContainerConfig) -> dict[str, Any]:
 def _merged(config: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     """Complete the request's configuration from the container, as a container's is completed from the image."""
     body = msgspec.convert({**config, "Image": config.get("Image") or ""}, CreateBody)
-    return {**_image_config(merge_config(body, own)), "Hostname": config.get("Hostname", "")}
+    merged = merge_config(body, own)
+    check_command(merged)
+    return {**_image_config(merged), "Hostname": config.get("Hostname", "")}

@@ -59,9 +59,13 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
         shell=body.shell or None,
     )
     check_config(config)
+    return config
+
+
+def check_command(config: ContainerConfig) -> None:
+    """Raises InvalidArgument if neither the request nor the image has a command."""
     if not command_line(config):
         raise InvalidArgument("no command specified", once="No command specified")
-    return config
 
 
 def check_own(config: ContainerConfig) -> None:

@@ -19,7 +19,7 @@ from base.ids import hex_id, short_id
 from worker.engine.containers.asked import mounts
 from worker.engine.containers.asked.agreement import agree, check_removal
 from worker.engine.containers.asked.binds import check_destination, check_over_proc
-from worker.engine.containers.asked.config import check_own, command_line, merge_config
+from worker.engine.containers.asked.config import check_command, check_own, command_line, merge_config
 from worker.engine.containers.asked.hostconfig import (
     check_ahead,
     check_isolation,
@@ -86,6 +86,7 @@ class Creator:
             handed=[check_destination(path) for path in options.handed],
         )
         await self._check_networks(record)
+        check_command(config)
         host = self._joined(host, "ipc_mode", "pid_mode")
         host.log_config = log_config(host.log_config, self._kit.log_default, self._kit.find_log_plugin)
         host.security_opt = unlabelled(host)
