@@ -37,6 +37,12 @@ REFUSALS: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
+        r"(run|create)\.err",
+        "the same warning, where dockerd's start is still to come",
+        r"WARNING: Domainname is discarded: [^\n]*\n",
+        r"\n?",
+    ),
+    Meant(
         _START,
         "the words are crun's",
         r".*OCI runtime .*",
