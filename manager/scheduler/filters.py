@@ -50,8 +50,8 @@ class NodeInfo(msgspec.Struct):
             self.ports |= dict.fromkeys(host_ports(task), "")
 
     def leave(self, task: Task) -> None:
-        """Count a stopping task, which keeps its ports and generic resources until its end. The slot's next task may
-        ask for the same ports if no other task holds these ports."""
+        """Count a stopping task. Ports and generic resources stay taken until the task has ended. The slot's next task
+        may ask for the same ports if no other task holds these ports."""
         self.stock.take(task.generic_resources)
         slot = slot_key(task.service_id, task.slot, task.node_id)
         for port in host_ports(task):

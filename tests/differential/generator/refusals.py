@@ -19,7 +19,7 @@ _NO_START = (
 _NOT_YET = rf"{_TAKEN}|{_NO_START}|.*failed to set up container networking\b.*"
 """dockerd has made the container. Its start is still to come, or has failed, maybe for another fault."""
 _MADE = rf"{_NOT_YET}|.*OCI runtime create failed: .*"
-"""The same of `shoald`, whose runtime has other words."""
+"""`shoald` has made the container. A start may have failed, also in crun's words."""
 _START = r"(run|start|restart)\.err|end\.json/containers/.*/State/Error"
 """The places that tell why a start has failed."""
 
@@ -38,7 +38,7 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(
         r"(run|create)\.err",
-        "the same warning, where dockerd's start is still to come",
+        "a domain name beside the host's names gets a warning at the creation; dockerd fails only at the start",
         r"WARNING: Domainname is discarded: [^\n]*\n",
         r"\n?",
     ),
