@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from itertools import dropwhile
 from urllib.parse import quote
 
 from lab.paths import newer
@@ -135,7 +134,8 @@ class Duel:
 def _also_meant(sequence: Sequence) -> tuple[Meant, ...]:
     """The entries that count only for sequences with certain commands."""
     requested = any(isinstance(command, Request) for command in sequence)
-    after_copy = "commit" in dropwhile("cp".__ne__, map(_name, sequence))
+    names = [_name(command) for command in sequence]
+    after_copy = "cp" in names and "commit" in names[names.index("cp") :]
     return (*(REQUESTED if requested else ()), *(AFTER_COPY if after_copy else ()))
 
 
