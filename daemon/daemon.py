@@ -139,6 +139,7 @@ class Daemon:
             if self._config.metrics_addr:
                 await self._tell_metrics(stack)
             await self._page.start(self._app, stack)
+            await self._engine.containers.returned()
             await listen(self._app, self._config, self._sockets)
             stack.callback(forget_sockets, self._config, self._sockets)
             self._open = stack.pop_all()

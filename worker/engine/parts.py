@@ -114,6 +114,11 @@ class Process(Protocol):
 
     pid: int
 
+    @property
+    def ended(self) -> bool:
+        """`wait` answers at once."""
+        ...
+
     async def wait(self) -> Exit:
         """The process's end. May be called many times, also after a restart of the daemon."""
         ...

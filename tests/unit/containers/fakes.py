@@ -74,6 +74,10 @@ class FakeProcess:
         self.stdin_closed = False
         self.size = (0, 0)
 
+    @property
+    def ended(self) -> bool:
+        return self.exit.done()
+
     async def wait(self) -> Exit:
         return await asyncio.shield(self.exit)
 

@@ -110,7 +110,6 @@ async def test_a_host_that_goes_down_ends_all_and_its_next_start_brings_back_who
     assert not any(each.record.manually_stopped or each.restart_task for each in containers)
 
     again = await bench.again()
-    async with asyncio.timeout(5):
-        while not all(again.get(each).record.status is Status.RUNNING for each in (back, paused)):
-            await asyncio.sleep(0.01)
+    await again.returned()
+    assert [again.get(each).record.status for each in (back, paused)] == [Status.RUNNING] * 2
     assert again.get(deaf).record.status is Status.EXITED

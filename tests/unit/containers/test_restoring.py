@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from api.errors import NotFound
+from api.types.container import RestartPolicy
 from api.types.endpoint import EndpointSettings
 from daemon.enginedb import engine_records
 from tests.unit.containers.conftest import Bench
 from tests.unit.containers.fakes import until
 from worker.engine.containers.kit import ABOUT
+from worker.engine.containers.life import restore
 from worker.engine.containers.model import TABLE, ContainerRecord
 from worker.engine.containers.root.rootfs import Rootfs
 from worker.engine.database import copies
 from worker.engine.database import file as database
+
+ALWAYS = {"restart_policy": RestartPolicy(name="always")}
 
 
 async def test_after_a_crash_the_running_are_adopted_and_the_rest_is_cleaned(bench: Bench) -> None:
@@ -41,6 +47,35 @@ async def test_after_a_crash_the_running_are_adopted_and_the_rest_is_cleaned(ben
     assert not (bench.directory / "data/containers" / half).exists()
     await after.stop(stays, 1)
     await until(lambda: not bench.volumes.mounted)
+
+
+async def test_the_api_waits_for_containers_that_their_policies_bring_back(bench: Bench) -> None:
+    ended, gone, stopped, stays = [await bench.run(host=ALWAYS) for _ in range(4)]
+    await bench.containers.stop(stopped, 0)
+    await bench.containers.close()
+    bench.runtime.processes[ended].ends(7)
+    del bench.runtime.processes[gone]
+
+    after = bench.containers = await bench.make()
+    await after.returned()
+    assert [after.get(each).record.status for each in (ended, gone, stopped, stays)] == ["running"] * 4
+    assert len(bench.runtime.started) == 4 + 3
+
+
+async def test_a_start_that_hangs_keeps_the_api_away_for_a_while_only(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    container_id = await bench.run(host=ALWAYS)
+    await bench.containers.stop(container_id, 0)
+    goes_on = asyncio.Event()
+    monkeypatch.setattr(bench.runtime, "start", lambda _: goes_on.wait())
+    monkeypatch.setattr(restore, "RETURN_S", 0.01)
+
+    after = await bench.again()
+    await after.returned()
+    assert not after.get(container_id).running
+    goes_on.set()
+    await until(lambda: after.get(container_id).running)
 
 
 async def test_containers_of_another_user_namespace_end(bench: Bench) -> None:

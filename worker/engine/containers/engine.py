@@ -123,6 +123,7 @@ class Containers:
         self._restorer = Restorer(kit, rootfs, self.unknown, self.handing, runs, remover, attachments, self.execs)
         self._archiver = archiver = Archiver(kit, rootfs, filler)
 
+        self.returned = self._restorer.returned
         self.create = Creator(kit, rootfs).create
         self.start, self.stop, self.restart = lifecycle.start, lifecycle.stop, lifecycle.restart
         self.kill, self.end_all = lifecycle.kill, lifecycle.end_all

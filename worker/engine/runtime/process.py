@@ -29,6 +29,8 @@ READ_AHEAD = 512 * 1024
 class EndedProcess:
     """A process ended while no daemon ran: only its exit is left."""
 
+    ended = True
+
     def __init__(self, pid: int, exit: Exit) -> None:
         self.pid = pid
         self._exit = exit

@@ -35,6 +35,8 @@ log = logging.getLogger(__name__)
 
 LOST_EXIT_CODE = 255
 STARTS_AT_ONCE = 4
+RETURN_S = 5.0
+"""So long the API waits for starts by restart policies: a start may hang on a plugin, or on a swarm's managers."""
 
 
 class Restorer:
@@ -57,6 +59,9 @@ class Restorer:
         self._remover = remover
         self._attachments = attachments
         self._unknown = unknown
+        self._starts: dict[str, asyncio.Task[None]] = {}
+        self._due: list[Container] = []
+        """The containers without a process at the daemon's start; `returned` waits for their restart policies."""
 
     async def restore(self) -> None:
         """Everything; restart policies go on in the background."""
@@ -73,6 +78,8 @@ class Restorer:
         await self._execs.restore()
         adopted = [(container, await self._adopt(container)) for container in kit.store.all() if container.running]
         alive = [container for container, process in adopted if process is not None]
+        running = {container.id for container, process in adopted if process is not None and not process.ended}
+        self._due = [container for container in kit.store.all() if container.id not in running]
         await self._sweep_runtime({container.id for container in alive})
         await kit.networks.reconcile([*(container.id for container in alive), *self._unknown.ids])
         await self._sweep_disk()
@@ -86,6 +93,26 @@ class Restorer:
         self._apply_policies()
         for container in kit.store.all():
             self._remover.after_end(container)
+
+    async def returned(self) -> None:
+        """Wait until restart policies have tried to start their containers, for `RETURN_S` at most."""
+        due, self._due = self._due, []
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(RETURN_S):
+                for container in due:
+                    # A container that gets the API's socket can start only after this wait.
+                    if not any(mount.source in SOCKETS for mount in container.record.mounts):
+                        await self._tried(container)
+        self._starts.clear()
+
+    async def _tried(self, container: Container) -> None:
+        if container.process is not None and container.process.ended:
+            await container.run_ended.wait()
+        await container.settled.wait()
+        if start := self._starts.get(container.id) or container.restart_task:
+            await asyncio.wait([start])
+        async with container.lock:  # a restart that has begun holds the lock
+            pass
 
     async def _adopt(self, container: Container) -> Process | None:
         record, layout = container.record, self._kit.layout
@@ -202,7 +229,8 @@ class Restorer:
                 manually_stopped=record.manually_stopped,
                 ever_started=record.started_ns != 0,
             ):
-                self._kit.owner.spawn(self._start(container, gate), name=f"start {record.id[:12]}")
+                start = self._start(container, gate)
+                self._starts[record.id] = self._kit.owner.spawn(start, name=f"start {record.id[:12]}")
 
     async def _start(self, container: Container, gate: asyncio.Semaphore) -> None:
         async with gate, container.lock:
