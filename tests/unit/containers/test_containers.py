@@ -166,7 +166,7 @@ async def test_stop_wakes_a_paused_container(bench: Bench) -> None:
 )
 async def test_remove(bench: Bench) -> None:
     await bench.run("web")
-    with pytest.raises(Conflict, match="container is running: stop the container"):
+    with pytest.raises(Conflict, match='cannot remove container "web": container is running: stop the container'):
         await bench.containers.remove("web")
     await bench.containers.remove("web", force=True)
     with pytest.raises(NotFound, match="No such container: web"):
@@ -306,6 +306,17 @@ async def test_stop_calls_off_a_restart_that_is_due(bench: Bench) -> None:
     assert len(bench.runtime.started) == 1
 
 
+@pytest.mark.promise("containers.start.status.304")
+async def test_a_start_leaves_a_restart_that_is_due_as_it_is(bench: Bench) -> None:
+    container = bench.containers.get(await bench.run(host={"restart_policy": RestartPolicy(name="on-failure")}))
+    bench.runtime.processes[container.id].ends(1)
+    await container.run_ended.wait()
+    with pytest.raises(NotModified):
+        await bench.containers.start(container.id)
+    await until(lambda: container.running)
+    assert (container.record.failures, container.record.restart_count) == (1, 1)
+
+
 @pytest.mark.promise("containers.update.b3", "containers.update.b4")
 async def test_update_is_live_and_kept(bench: Bench) -> None:
     container_id = await bench.run()
@@ -433,6 +444,14 @@ async def test_the_hosts_network_and_none_are_never_joined_later(bench: Bench) -
         await bench.containers.connect_network("web", "host", None)
     await bench.containers.connect_network("web", "none", None)
     with pytest.raises(InvalidArgument, match=r"private \(none\) mode"):
+        await bench.containers.connect_network("web", "other", None)
+
+
+@pytest.mark.parametrize("mode", ["host", "container:owner"])
+async def test_a_container_in_the_network_of_another_joins_no_further_network(bench: Bench, mode: str) -> None:
+    await bench.run("owner")
+    await bench.run("web", host={"network_mode": mode})
+    with pytest.raises(InvalidArgument, match="cannot be connected to any other network"):
         await bench.containers.connect_network("web", "other", None)
 
 

@@ -37,8 +37,8 @@ class Lifecycle:
         """Exit codes of containers removed by `--rm`, the latest ones."""
 
     async def start(self, ref: str, private_env: Sequence[str] = ()) -> None:
-        """Raises NotModified if the container runs already. A failure is raised and kept in the container's state.
-        `private_env`: variables of the main process, kept in no record."""
+        """Raises NotModified if the container runs already, or waits for its restart. A failure is raised and kept in
+        the container's state. `private_env`: variables of the main process, kept in no record."""
         container = self._kit.store.get(ref)
         container.private_env = private_env
         try:
@@ -51,12 +51,10 @@ class Lifecycle:
             status = container.record.status
             if status is Status.PAUSED:
                 raise Conflict("cannot start a paused container, try unpause instead")
-            if status is Status.RUNNING:
+            if status in (Status.RUNNING, Status.RESTARTING):
                 raise NotModified(f"container {container.id} is already running")
             if status in (Status.REMOVING, Status.DEAD):
                 raise Conflict("container is marked for removal and cannot be started")
-            if status is Status.RESTARTING:
-                await self._runs.call_off(container)
             await self._start_afresh(container)
 
     async def _start_afresh(self, container: Container) -> None:
