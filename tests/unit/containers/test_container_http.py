@@ -258,6 +258,22 @@ async def test_attach_before_the_start_misses_nothing(client: Client, bench: Ben
     writer.close()
 
 
+@pytest.mark.parametrize("tty", [False, True])
+async def test_attach_ends_with_its_input_if_the_input_of_the_process_stays_open(
+    client: Client, bench: Bench, tty: bool
+) -> None:
+    """Scripts send a command to a server's console, and wait for the end of the connection."""
+    container_id = await bench.run(open_stdin=True, tty=tty, stdin_once=tty)
+    _, reader, writer = await client.hijack(f"/containers/{container_id}/attach?stream=1&stdin=1&stdout=1")
+    writer.write(b"save\n")
+    writer.write_eof()
+    assert await asyncio.wait_for(reader.read(), 5) == b""
+    process = bench.runtime.processes[container_id]
+    assert (process.typed, process.stdin_closed, process.ended) == (b"save\n", False, False)
+    assert "detach" not in bench.actions()
+    writer.close()
+
+
 @pytest.mark.promise("containers.attach.b6", "containers.attach.b9", "containers.attach.status.200")
 async def test_attach_to_a_terminal_is_raw_and_can_be_left(client: Client, bench: Bench) -> None:
     container_id = await bench.run(tty=True, open_stdin=True)
@@ -346,6 +362,24 @@ async def test_exec(client: Client, bench: Bench) -> None:
             404,
             {"message": "No such exec instance: no"},
         )
+
+
+async def test_an_exec_of_an_unknown_user_is_not_made(client: Client, bench: Bench) -> None:
+    container_id = await bench.run()
+    status, answer = await client("POST", f"/containers/{container_id}/exec", {"Cmd": ["id"], "User": "nosuch"})
+    assert (status, "unable to find user nosuch" in answer["message"]) == (400, True)
+    assert (await bench.containers.inspect(container_id)).exec_ids is None
+
+
+async def test_an_exec_that_was_not_started_ends_with_the_run_of_its_container(client: Client, bench: Bench) -> None:
+    container_id = await bench.run()
+    waits, ran = [(await client("POST", f"/containers/{container_id}/exec", {"Cmd": ["id"]}))[1]["Id"] for _ in "ab"]
+    assert (await client("POST", f"/exec/{ran}/start", {"Detach": True}))[0] == 200
+    bench.runtime.processes[f"exec {ran}"].ends(3)
+    await bench.containers.restart(container_id, 0)
+    assert (await client("POST", f"/exec/{waits}/start", {"Detach": True}))[0] == 404
+    assert (await client("GET", f"/exec/{ran}/json"))[1]["ExitCode"] == 3
+    assert (await (await bench.again()).inspect(container_id)).exec_ids is None
 
 
 @pytest.mark.promise("containers.resize.b1", "containers.resize.b3", "containers.resize.status.200")

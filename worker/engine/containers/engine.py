@@ -114,7 +114,7 @@ class Containers:
             health.begin(container)
             shipping.begin(container)
 
-        runs = Runs(kit, rootfs, starter, began)
+        runs = Runs(kit, rootfs, starter, self.execs, began)
         lifecycle = Lifecycle(kit, runs)
         remover = Remover(kit, rootfs, lifecycle, self.execs, shipping, filler)
         runs.over = remover.after_end

@@ -358,6 +358,12 @@ class Execs:
         await self._drop([key for key, item in self._execs.items() if item.container is container])
         container.execs.clear()
 
+    async def forget_unstarted(self, container: Container) -> None:
+        """Drop the execs that were made for a run that has ended: a later run must not start them."""
+        if waiting := [key for key in container.execs if key in self._execs and not self._execs[key].started]:
+            container.execs.difference_update(waiting)
+            await self._drop(waiting)
+
     async def _drop(self, ids: list[str]) -> None:
         for exec_id in ids:
             self._execs.pop(exec_id)

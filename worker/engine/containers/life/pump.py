@@ -1,7 +1,7 @@
 """Joins a client's connection and a process's stream, for attach and for exec.
 
 The pump ends when all output of an ended process is sent, when the client is gone, or when the client detaches. A
-half-close by the client ends only the input: output goes on.
+half-close by the client ends the input, and output goes on, unless the wiring says `leave_with_input`.
 """
 
 from __future__ import annotations
@@ -57,6 +57,8 @@ class Wiring(msgspec.Struct, frozen=True):
     """Detach keys; empty: no way to detach."""
     close_stdin: bool = False
     """The client's half-close closes the process's stdin."""
+    leave_with_input: bool = False
+    """The client's half-close ends the pump: the process can't hear of the input's end, and would never answer it."""
 
     def wants(self, stream_id: int) -> bool:
         """All output of a terminal is stdout, as with dockerd: who asks for stderr alone gets none of it."""
@@ -76,7 +78,8 @@ async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> Over:
             typed = group.create_task(_input(stream, connection, wiring))
             lost = group.create_task(connection.wait_lost())
             waiting: set[asyncio.Task[Any]] = {output, typed, lost}
-            while not (output.done() or lost.done() or (typed.done() and typed.result())):
+            leaves = wiring.stdin and wiring.leave_with_input
+            while not (output.done() or lost.done() or (typed.done() and (leaves or typed.result()))):
                 await asyncio.wait(waiting - {task for task in waiting if task.done()}, return_when="FIRST_COMPLETED")
             for task in waiting:
                 task.cancel()

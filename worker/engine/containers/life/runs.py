@@ -15,6 +15,7 @@ from api.errors import ShoalError
 from base.clock import NS
 from base.supervise import cancel_and_wait
 from worker.engine.containers.kit import Kit
+from worker.engine.containers.life.execs import Execs
 from worker.engine.containers.life.restarts import Again, after_exit
 from worker.engine.containers.life.start import Starter
 from worker.engine.containers.model import ContainerRecord
@@ -29,11 +30,14 @@ log = logging.getLogger(__name__)
 class Runs:
     """All runs of this engine."""
 
-    def __init__(self, kit: Kit, rootfs: Rootfs, starter: Starter, began: Callable[[Container], None]) -> None:
+    def __init__(
+        self, kit: Kit, rootfs: Rootfs, starter: Starter, execs: Execs, began: Callable[[Container], None]
+    ) -> None:
         """`began` hears of every watched run."""
         self._kit = kit
         self._rootfs = rootfs
         self._starter = starter
+        self._execs = execs
         self._began = began
         self.over: Callable[[Container], None] = lambda _container: None
         """Hears of every ended container, after the cleaning up. Set by the engine."""
@@ -105,6 +109,7 @@ class Runs:
             if mount.type == "volume":
                 await _step("unmount volume", kit.volumes.unmount(mount.name, container.id))
         await _step("unmount root", self._rootfs.unmount(container.id))
+        await _step("forget execs", self._execs.forget_unstarted(container))
 
     def restart_later(self, container: Container, delay_s: float) -> None:
         """Start the container again after a while. `call_off` cancels this."""

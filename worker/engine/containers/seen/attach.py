@@ -41,6 +41,7 @@ class AttachSession:
         self._options = options
         self._future = future
         config = container.record.config
+        close_stdin = config.stdin_once and not config.tty
         self._wiring = Wiring(
             tty=config.tty,
             framed=not (config.tty or options.raw),
@@ -48,7 +49,8 @@ class AttachSession:
             stdout=options.stdout,
             stderr=options.stderr,
             keys=parse_keys(options.detach_keys),
-            close_stdin=config.stdin_once and not config.tty,
+            close_stdin=close_stdin,
+            leave_with_input=not close_stdin,
         )
 
     @property
