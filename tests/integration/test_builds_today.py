@@ -37,6 +37,16 @@ def test_what_steps_see(images: Api) -> None:
     assert answer.status == 400
 
 
+def test_version_2_without_a_session_builds_the_body(images: Api) -> None:
+    built(images, "FROM busybox", "LABEL a=1", version="2", t="made")
+    assert images.ok("GET", "/images/made/json")["Config"]["Labels"]["a"] == "1"
+
+
+def test_run_without_words_runs_the_images_own_command(images: Api) -> None:
+    said = built(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
+    assert {"stream": "42\n"} in said
+
+
 @pytest.mark.promise("1.25/images.build.query.cachefrom")
 def test_images_as_cache(images: Api) -> None:
     imported(images, "base")

@@ -348,3 +348,27 @@ def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli
     span = {"since": f"{began / 1e9:.9f}", "until": f"{time.time():.9f}"}
     events = [json.loads(line) for line in images("GET", "/events", **span).body.splitlines()]
     assert [event for event in events if event["Type"] in ("container", "network")] == []
+
+
+def test_steps_are_not_counted_as_images(images: Api, docker: Cli, home: Path) -> None:
+    (home / "c/Dockerfile").write_text("FROM busybox\nRUN touch /a\nRUN touch /b\nENV A=b\n")
+    before = images.ok("GET", "/info")["Images"]
+    docker("build", "-q", "-t", "made", str(home / "c"))
+    assert images.ok("GET", "/info")["Images"] == before + 1
+
+
+@pytest.mark.parametrize("network", ["default", "host", "none"])
+def test_steps_have_the_same_host_name_in_each_build(docker: Cli, home: Path, network: str) -> None:
+    """The id of a container would make each build's files different."""
+    look = "RUN echo $(hostname) $(hostname -i | cut -d' ' -f1) $(env | grep ^HOSTNAME) >>/seen"
+    (home / "c/Dockerfile").write_text(f"FROM busybox\n{look}\nENV HOSTNAME=own\n{look}\n")
+    for name, flags in (("buildkitsandbox", ()), ("given", ("--build-arg=BUILDKIT_SANDBOX_HOSTNAME=given",))):
+        docker("build", "-q", "-t", "made", f"--network={network}", *flags, str(home / "c"))
+        seen = docker("run", "--rm", "made", "cat", "/seen").splitlines()
+        assert seen == [f"{name} 127.0.0.1", f"{name} 127.0.0.1 HOSTNAME=own"]
+
+
+def test_an_impossible_host_name_of_steps_is_refused(docker: Cli, home: Path) -> None:
+    (home / "c/Dockerfile").write_text("FROM busybox\nRUN true\n")
+    code, said = docker.told("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
+    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is no host name" in said) == (1, True), said

@@ -86,6 +86,8 @@ class Command(msgspec.Struct, frozen=True):
     """`none` or `host`; "" is the network of the build."""
     volumes: bool = True
     """Writes to declared volumes are lost, as with the classic builder."""
+    hostname: str = ""
+    """A step with a name has no variable `HOSTNAME`. "" is the container's id, as with the classic builder."""
 
 
 class Listener(Protocol):
@@ -147,7 +149,8 @@ class Runner:
             image=image,
             cmd=list(command.words),
             entrypoint=[""],
-            env=list(command.env),
+            hostname=command.hostname,
+            env=[*(["HOSTNAME"] if command.hostname else []), *command.env],  # a name alone unsets its variable
             attach_stdout=True,
             attach_stderr=True,
             healthcheck=HealthConfig(test=["NONE"]),
@@ -204,6 +207,7 @@ async def remove_leftovers(containers: BuildContainers) -> None:
 def host_config(request: BuildRequest, command: Command) -> HostConfig:
     """The limits of the build, and the wishes of the step."""
     limits = request.limits
+    own = [f"{command.hostname}:127.0.0.1"] if command.hostname else []  # also in the host's network
     return HostConfig(
         memory=limits.memory,
         memory_swap=limits.memory_swap,
@@ -217,7 +221,7 @@ def host_config(request: BuildRequest, command: Command) -> HostConfig:
         network_mode=command.network or request.network_mode,
         mounts=list(command.mounts) or None,
         tmpfs=dict(command.tmpfs) or None,
-        extra_hosts=list(request.extra_hosts) or None,
+        extra_hosts=[*own, *request.extra_hosts] or None,
         ulimits=list(request.ulimits) or None,
         log_config=LogConfig(type="none"),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument, NotSupported
@@ -16,6 +17,10 @@ from worker.engine.builder.steps.layering import Layering
 from worker.engine.builder.steps.mounting import Mounting
 from worker.engine.builder.steps.runner import Command, CommandFailed
 from worker.engine.images.platforms import HOST
+
+SANDBOX = "buildkitsandbox"
+"""The host name of steps, unless the build's argument `_HOSTNAME` gives another."""
+_HOSTNAME = "BUILDKIT_SANDBOX_HOSTNAME"
 
 
 async def run(layers: Layering, instruction: Instruction) -> None:
@@ -53,6 +58,9 @@ async def _run(layers: Layering, instruction: Instruction) -> None:
         flags = await mounting.words()
         if network != "default":
             flags.append(f"--network={network}")
+        hostname = "" if job.classic else _hostname(job.request.build_args.get(_HOSTNAME))
+        if hostname not in ("", SANDBOX):
+            flags.append(f"--hostname={hostname}")
         if script.file:
             flags.append(f"--script={hashlib.sha256(script.file.encode('utf-8', 'surrogateescape')).hexdigest()}")
         shown = sorted(f"{name}={value}" for name, value in env.items() if state.args.in_history(name))
@@ -68,16 +76,29 @@ async def _run(layers: Layering, instruction: Instruction) -> None:
                 return
             prepared = await mounting.prepare(script.file, " ".join(script.command))
             command = Command(
-                words=script.command,
+                words=script.command or (_own_command(state.config) if job.classic else []),
                 env=[f"{name}={value}" for name, value in {**state.env(), **env}.items()],
                 private_env=prepared.env,
                 mounts=prepared.mounts,
                 tmpfs=prepared.tmpfs,
                 network="" if network == "default" else network,
                 volumes=job.classic,
+                hostname=hostname,
             )
             async with job.runner.run(state.image, command, layers.teller) as (container, upper):
                 await layers.commit(words, container_config, upper=upper, container=container, without=prepared.places)
+
+
+def _hostname(given: str | None) -> str:
+    """Raises InvalidArgument for a name that can't stand in a hosts file."""
+    if given and not re.fullmatch(r"[\w.-]{1,64}", given, re.ASCII):
+        raise InvalidArgument(f"{_HOSTNAME}: {given!r} is no host name")
+    return given or SANDBOX
+
+
+def _own_command(config: Config) -> list[str]:
+    """The classic builder runs the image's own command for `RUN []`."""
+    return [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
 
 
 async def foreseen(layers: Layering, instruction: Instruction, origin: Callable[[str], Awaitable[Files]]) -> Files:
@@ -101,7 +122,7 @@ def _files(
     state, request = layers.state, layers.job.request
     variables = state.variables()
     special = (request.extra_hosts, request.ulimits, request.shm_size, request.cgroup_parent)
-    if any(special) or variables.keys() != state.order.keys():
+    if any(special) or request.build_args.get(_HOSTNAME) or variables.keys() != state.order.keys():
         return UNKNOWN
     env = {name: variables[name] for name in state.order}
     network = request.network_mode if network == "default" else network
