@@ -154,6 +154,19 @@ def test_a_daemon_without_a_default_bridge_and_with_servers_of_its_own() -> None
             assert "search own.test\n" in text
 
 
+def test_the_hosts_gateway_is_that_of_the_default_bridge_on_every_network(tmp_path: Path) -> None:
+    """Services of the host listen there, and firewalls let that address in."""
+
+    async def body() -> None:
+        async with controller(tmp_path, config=NetworkConfig(bip="10.77.0.1/16")) as networks:
+            await networks.create(NetworkCreate(name="own"))
+            made = await networks.attach(request(tmp_path, "web", mode="own", extra_hosts=["host:host-gateway"]))
+            assert made.endpoints["own"].gateway != "10.77.0.1"
+            assert "10.77.0.1\thost\n" in made.hosts.read_text()
+
+    alone(body)
+
+
 def test_containers_leave_by_another_host(tmp_path: Path) -> None:
     six = {"bip": "10.77.0.1/16", "fixed_cidr_v6": "fd00:77::/64"}
     config = NetworkConfig(**six, default_gateway="10.77.0.2", default_gateway_v6="fd00:77::9")
