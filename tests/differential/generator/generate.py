@@ -21,7 +21,7 @@ Help = Mapping[str, tuple[Flag, ...]]
 """The flags of each command in `ASKED`."""
 ASKED = ("run", "create", "update", "exec", "network create", "network connect", "volume create")
 _STAYS = ("sleep", "1000")
-_STAYS_BELOW_INIT = ("sh", "-c", "trap '' HUP TERM 64; exec sleep 1000")
+_STAYS_BESIDE_OTHERS = ("sh", "-c", "trap '' HUP TERM 64; exec sleep 1000")
 """Signals that the first process of a container ignores end any other one, and nobody says when."""
 _ENDS = (
     ("sh", "-c", "$LOOK"),
@@ -140,7 +140,7 @@ def _new_container(draft: Draft, verb: str) -> Command:
     if not stays:
         # A container that ends and is started again and again is another one at each look.
         flags = tuple(flag for flag in flags if flag[0] != "--restart")
-    staying = _STAYS_BELOW_INIT if "--init" in names else _STAYS
+    staying = _STAYS_BESIDE_OTHERS if names & {"--init", "--pid"} else _STAYS
     program = staying if stays else draft.random.choice(_ENDS)
     if name not in draft.stays + draft.ends and (verb == "create" or "--rm" not in names):
         (draft.stays if stays else draft.ends).append(name)

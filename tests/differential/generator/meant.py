@@ -58,6 +58,12 @@ MEANT: tuple[Meant, ...] = (
         r"(/(proc|sys)/\S*\t[^\n]*\n)+== end\n",
     ),
     Meant(
+        r"logs\.out",
+        "the end of a privileged container's list of mounts: the files of names are mounted first, not last",
+        r"(/\S+\t[^\n]*\n)+== end\n",
+        r"/etc/(hosts|hostname|resolv\.conf)\t[^\n]*\n== end\n",
+    ),
+    Meant(
         r".*/mounts//",
         "nothing of the host is ever mounted below a root",
         r"'(r[ow],relatime) overlay'",

@@ -246,6 +246,12 @@ REFUSALS: tuple[Meant, ...] = (
         _NO_START,
         ends=True,
     ),
+    Meant(
+        _START,
+        "a missing network is told in the same words beside others; dockerd's words depend on which it joins first",
+        r".*network \S+ not found.*",
+        r".*could not find a network matching network mode (\S+): network \1 not found.*",
+    ),
     Meant(_START, "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
     Meant(
         r"(run|create)\.err",
