@@ -19,11 +19,12 @@ import pytest
 import pytest_asyncio
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from base.supervise import alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
 from worker.engine.logs.following import Follow, read_logs
 from worker.engine.parts import ProcessIO
-from worker.engine.runtime import frames, spec
+from worker.engine.runtime import frames, runtime, spec
 from worker.engine.runtime.peers import MAX_SPILL
 
 pytestmark = pytest.mark.root
@@ -115,6 +116,40 @@ async def test_a_created_container_is_removed_without_having_run(bench: Bench) -
     await bench.runtime.delete(cid)
     assert (await process.wait()).code == 128 + signal.SIGKILL
     assert bench.log(cid).read_text() == ""
+
+
+async def test_a_creation_that_is_called_off_at_any_moment_leaves_nothing(bench: Bench) -> None:
+    """A start sets up the network meanwhile, and the network may fail."""
+    for moment in range(60):
+        async with alongside(bench.create(["sleep", "60"])) as creating:
+            await asyncio.wait([creating], timeout=moment / 3000)
+        if not creating.cancelled():
+            await bench.runtime.delete(creating.result()[0])
+        assert await bench.runtime.known() == []
+
+
+async def test_a_creation_that_hangs_can_be_called_off(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runtime, "TAKE_BACK_SECONDS", 0.01)
+    forking = asyncio.Event()
+
+    async def hangs(_: object) -> None:
+        forking.set()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(bench.runtime._zygote, "fork_monitor", hangs)
+    async with alongside(bench.create(["true"])) as creating:
+        await forking.wait()
+    assert (creating.cancelled(), await bench.runtime.known()) == (True, [])
+
+
+async def test_a_container_whose_state_has_lost_its_configuration_is_removed(bench: Bench) -> None:
+    """Earlier releases left such a state, and a process without a monitor, after a start that failed."""
+    cid, process = await bench.create(["sleep", "60"])
+    (bench.directory / "run/crun" / cid / "config.json").unlink()
+    os.kill(int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text()), signal.SIGKILL)
+    await bench.runtime.delete(cid)
+    assert await bench.runtime.known() == []
+    await wait_for(lambda: not Path(f"/proc/{process.pid}").exists(), "the process to be ended")
 
 
 async def test_signals_reach_the_process_and_name_its_exit_code(bench: Bench) -> None:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from api.errors import Conflict, Internal
+
+_LEAST_CONFIG = '{"ociVersion": "1.0.0", "linux": {}}'
 
 
 class Crun:
@@ -82,6 +85,9 @@ class Crun:
         """Kill the container and remove the runtime's state; Internal if something stays."""
         if not (self.root / container_id).exists():
             return
+        if self._is_crun:  # crun neither kills nor removes a container whose state has lost this file
+            with contextlib.suppress(OSError), (self.root / container_id / "config.json").open("x") as missing:
+                missing.write(_LEAST_CONFIG)
         code, output = await _run(self.argv_delete(container_id))
         if code != 0 and (self.root / container_id).exists():
             raise Internal(f"cannot remove container {container_id}: {output}")

@@ -23,7 +23,7 @@ import msgspec
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base import faultpoint, smallfiles
 from base.clock import Clock, SystemClock
-from base.supervise import TaskOwner
+from base.supervise import TaskOwner, alongside, to_its_end
 from worker.engine.parts import ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer
 from worker.engine.runtime.bpf_cache import BpfCache
@@ -39,6 +39,8 @@ MAX_SOCKET_PATH = 107
 SHORT = 12
 LEAVE_SECONDS = 30.0
 """A monitor leaves within this time after its process's end."""
+TAKE_BACK_SECONDS = 10.0
+"""A creation that is called off has this time to end by itself. It may hang, as on a mount of a server that is away."""
 LOST_CODE = 255
 """The exit code for a dead monitor, whose true exit code is lost."""
 
@@ -105,6 +107,27 @@ class MonitorRuntime:
         return not self._crun.known_release
 
     async def create(self, plan: ContainerPlan) -> Process:
+        """A creation that is called off ends first, and is deleted then. A `crun delete` beside `crun create` would
+        take away half of the state, and leave the process."""
+        try:
+            async with alongside(self._create(plan)) as creating:
+                try:
+                    return await asyncio.shield(creating)
+                except asyncio.CancelledError:
+                    await asyncio.wait([creating], timeout=TAKE_BACK_SECONDS)
+                    raise
+        except asyncio.CancelledError:
+            if creating.done() and not creating.cancelled() and creating.exception() is None:
+                await to_its_end(self._take_back(plan.id))
+            raise
+
+    async def _take_back(self, container_id: str) -> None:
+        try:
+            await self.delete(container_id)
+        except (Internal, OSError) as error:
+            log.error("a creation is not taken back container=%s error=%s", container_id[:SHORT], error)
+
+    async def _create(self, plan: ContainerPlan) -> Process:
         if plan.id in self._running and not self._running[plan.id].ended:
             raise Conflict(f"container {plan.id} exists already")
         if plan.id in self._running or self.has(plan.id):
