@@ -218,6 +218,27 @@ async def test_a_start_that_fails_leaves_nothing_but_its_reason(bench: Bench) ->
     assert (await bench.containers.inspect(container_id)).state.error == ""
 
 
+async def test_a_network_that_fails_is_told_before_the_runtime_that_misses_its_namespace(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attach, missed = bench.networks.attach, asyncio.Event()
+
+    async def fails_late(*arguments: Any) -> None:
+        await attach(*arguments)
+        await missed.wait()
+        raise Conflict("no link can have this address")
+
+    async def misses(_plan: object) -> None:
+        missed.set()
+        raise InvalidArgument("OCI runtime create failed: no such namespace")
+
+    monkeypatch.setattr(bench.networks, "attach", fails_late)
+    monkeypatch.setattr(bench.runtime, "create", misses)
+    with pytest.raises(Conflict, match="no link can have this address"):
+        await bench.containers.start(await bench.create())
+    assert not bench.networks.attached
+
+
 async def test_a_port_in_use_fails_the_start_alone(bench: Bench) -> None:
     container_id = await bench.create()
     bench.networks.refuses = Conflict("port is already allocated")

@@ -131,7 +131,11 @@ class Starter:
                     )
                     if self._needs_links(record):
                         await attaching
-                    process = await kit.runtime.create(self._plan(record, around))
+                    try:
+                        process = await kit.runtime.create(self._plan(record, around))
+                    except ShoalError:
+                        await attaching  # a network that fails takes the namespace away, and is the cause to tell
+                        raise
                     undo.push_async_callback(_quietly, "delete container", kit.runtime.delete, record.id)
             except BaseExceptionGroup as errors:
                 raise errors.exceptions[0] from None
