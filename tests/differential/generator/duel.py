@@ -19,7 +19,7 @@ from tests.differential.compare import Difference, Outcome
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.flags import flags
 from tests.differential.generator.generate import ASKED, Help
-from tests.differential.generator.meant import AFTER_COPY, meant, same_words
+from tests.differential.generator.meant import AFTER_COPY, SWAP_SET_FREE, meant, same_words
 from tests.differential.generator.requested import REQUESTED
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, Sequence
@@ -136,7 +136,9 @@ def _also_meant(sequence: Sequence) -> tuple[Meant, ...]:
     requested = any(isinstance(command, Request) for command in sequence)
     names = [_name(command) for command in sequence]
     after_copy = "cp" in names and "commit" in names[names.index("cp") :]
-    return (*(REQUESTED if requested else ()), *(AFTER_COPY if after_copy else ()))
+    set_free = any(_name(command) == "update" and ("--memory-swap", "-1") in command.flags for command in sequence)
+    lists = ((requested, REQUESTED), (after_copy, AFTER_COPY), (set_free, SWAP_SET_FREE))
+    return tuple(entry for counts, entries in lists if counts for entry in entries)
 
 
 def _name(command: Command) -> str:

@@ -271,6 +271,15 @@ AFTER_COPY: tuple[Meant, ...] = (
     ),
 )
 """For sequences with a `commit` after a `cp`."""
+SWAP_SET_FREE: tuple[Meant, ...] = (
+    Meant(
+        rf"{_SEEN}/cgroup/memory/memory\.memsw\.limit_in_bytes",
+        "the limit of swap is gone at once; with dockerd at the next start",
+        "'9223372036854771712'",
+        r"'\d+'",
+    ),
+)
+"""For sequences with `update --memory-swap -1`."""
 
 
 def meant(found: Difference, more: tuple[Meant, ...] = ()) -> Meant | None:
