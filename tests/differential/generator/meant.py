@@ -123,6 +123,12 @@ MEANT: tuple[Meant, ...] = (
     ),
     Meant(r"end\.json/.*/DNSNames", "the names of a container that never ran are not known yet", "None"),
     Meant(
+        r"end\.json/containers//gen-(renamed|_\.)/.*/DNSNames/0",
+        "a stopped container is shown by its new name at once; with dockerd after its next start",
+        r"'gen-(renamed|_\.)'",
+        r"'gen-[\w.]+'",
+    ),
+    Meant(
         r"end\.json/(rows|containers)/.*/Networks/.*/NetworkID",
         "a network that a stopped container is connected to is known before the next start",
         "'<id>'",
