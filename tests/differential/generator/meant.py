@@ -76,6 +76,12 @@ MEANT: tuple[Meant, ...] = (
         r"\[.*'<short-id>'\]",
         "'<short-id>'",
     ),
+    Meant(
+        rf"{_SEEN}/hosts/(<ip>|10\.77\..*|\(chosen\))",
+        "a container that has a link to itself finds its own name, also beside a host name of the user's",
+        r"\['(db )?gen-[\w.]+', '[^']*'\]|\['db', '[^']*'\]",
+        r"'(?!gen-|db\b)[^']*'",
+    ),
     Meant(r".*/files//dev/null", "crun gives the standard streams to the container's user"),
     Meant(
         r".*\.json/.*mounts/.*",
