@@ -34,8 +34,8 @@ class Crun:
             raise Internal(f"the OCI runtime {self.binary} can't be run: {error.strerror}") from error
         if code != 0:
             raise Internal(f"{self.binary} --version: {output}")
-        # crun reports a program of another architecture in its own log format, in the container's output. runc has
-        # words of its own for this, and JSON is the only format of its log without a frame.
+        # crun's log is text: crun writes the error about a program of another architecture to the container's output,
+        # in the log's format. runc's log is JSON, because runc's text format puts a frame around each message.
         self._is_crun = output.startswith("crun")
         self.known_release = output.startswith("crun version 1.") and self._command == [self.binary]
         self._log_format = "text" if self._is_crun else "json"

@@ -22,7 +22,7 @@ _KILLING = "cannot kill container: "
 
 STOP_TIMEOUT_S = 10
 STOP_WAIT_S_MIN = 0.05
-"""A program that ends at once on its stop signal keeps its own exit code, also with a timeout of 0."""
+"""Even a timeout of 0 gives a program this time to end on the stop signal, and so to keep the exit code."""
 KILL_WAIT_S = 10.0
 """How long the kernel may take to end a killed process before we say so."""
 GONE_KEPT = 1000

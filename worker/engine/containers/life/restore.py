@@ -135,7 +135,7 @@ class Restorer:
         await self._runs.ended(container, lost)
 
     async def _renew_sockets(self, running: list[Container]) -> None:
-        """Containers that steer this engine have the socket of its former daemon, on which nobody answers any more."""
+        """Mount the new API socket in running containers: the socket of the former daemon is dead."""
         kit = self._kit
         for container in running:
             for mount in container.record.mounts:
@@ -162,8 +162,8 @@ class Restorer:
                     log.error("remains of a container stay container=%s error=%s", container_id[:12], error)
 
     async def _may_end(self, container_id: str) -> bool:
-        """Whether an unknown process may be ended: its container was being made or removed, or belongs to another user
-        namespace (whose containers end when the setting changes)."""
+        """Whether an unknown process may be ended. That holds for a container that was being made or removed, and for a
+        container of another user namespace: a change of `userns-remap` ends such containers."""
         if await self._rootfs.abandoned(container_id):
             return True
         return await self._kit.disk.run(self._kit.layout.is_elsewhere, container_id)
@@ -196,7 +196,7 @@ class Restorer:
             log.error("what a crash left held stays held error=%s", error)
 
     async def _hold_mounts(self) -> None:
-        """Records of volumes and images name their containers. What is found by its files lacks these names."""
+        """Records of volumes and images name their containers. A record rebuilt from files lacks these names."""
         for container in self._kit.store.all():
             if container.record.status not in (Status.REMOVING, Status.DEAD):
                 for mount in container.record.mounts:
