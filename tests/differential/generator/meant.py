@@ -195,12 +195,6 @@ MEANT: tuple[Meant, ...] = (
         dockerd=r".*\b32[789]\d\d\b.*",
     ),
     Meant(
-        rf"{_SEEN}/hosts/\(chosen\)",
-        "a container that is linked to itself finds itself by that name",
-        r"\['gen-c\d*', '<short-id>'\]",
-        "'<short-id>'",
-    ),
-    Meant(
         r"events\.out",
         "a start that fails has joined its networks and mounted its volumes before",
         r".*(network (dis)?connect|volume (un)?mount) .*",

@@ -327,7 +327,6 @@ async def test_stop_calls_off_a_restart_that_is_due(bench: Bench) -> None:
     assert len(bench.runtime.started) == 1
 
 
-@pytest.mark.promise("containers.start.status.304")
 async def test_a_start_leaves_a_restart_that_is_due_as_it_is(bench: Bench) -> None:
     container = bench.containers.get(await bench.run(host={"restart_policy": RestartPolicy(name="on-failure")}))
     bench.runtime.processes[container.id].ends(1)
