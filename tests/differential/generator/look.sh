@@ -68,5 +68,7 @@
         for (i = 1; i <= n; i++) file("/proc/sys/" names[i], names[i])
         print "== mounts"
         mounts()
-        print "== end"  # mounts have no order, and this line may be the only one that a log is asked for
+        # Each runtime has its own order of mounts, and `docker logs --tail` is asked for up to two lines.
+        print "== end"
+        print "== end"
     }'

@@ -52,18 +52,6 @@ MEANT: tuple[Meant, ...] = (
     Meant(r".*/files//dev/core", "crun makes the link, runc does not", dockerd=r"\(absent\)"),
     Meant(r".*/mounts/(/proc/.*|/sys.*|/dev/console)", "the mounts are crun's"),
     Meant(
-        r"logs\.out",
-        "the end of the list of mounts, which are crun's",
-        r"(/(proc|sys)/\S*\t[^\n]*\n)+== end\n",
-        r"(/(proc|sys)/\S*\t[^\n]*\n)+== end\n",
-    ),
-    Meant(
-        r"logs\.out",
-        "the end of a privileged container's list of mounts: the files of names are mounted first, not last",
-        r"(/\S+\t[^\n]*\n)+== end\n",
-        r"/etc/(hosts|hostname|resolv\.conf)\t[^\n]*\n== end\n",
-    ),
-    Meant(
         r".*/mounts//",
         "nothing of the host is ever mounted below a root",
         r"'(r[ow],relatime) overlay'",
