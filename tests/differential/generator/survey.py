@@ -152,10 +152,11 @@ class Surveyor:
         return bool(self.get("/info")["Containers"] != len(self.get("/containers/json?all=1")))
 
     def clear(self) -> Outcome:
-        """Remove all containers with their volumes; tell what volumes are left; then remove everything."""
+        """Remove all containers with their volumes; tell what is left of both; then remove everything."""
         with ThreadPoolExecutor() as pool:  # most of the time nothing happens
             list(pool.map(self._remove, self.get("/containers/json?all=1")))
-        left = self._volumes()
+        stuck = {row["Names"][0]: row["State"] for row in self.get("/containers/json?all=1")}
+        left = {"containers": stuck, "volumes": self._volumes()}
         for volume in self.get("/volumes")["Volumes"] or []:
             self._ask("DELETE", f"/volumes/{volume['Name']}?force=1")
         for row in self.get("/networks"):
@@ -166,7 +167,7 @@ class Surveyor:
         if self._images - self._names():
             for tar in archives():
                 load(self._engine.socket, tar)
-        return Outcome(0, json.dumps({"volumes": left}), "")
+        return Outcome(0, json.dumps(left), "")
 
     def _remove(self, row: dict[str, Any]) -> None:
         """One container of the list."""
