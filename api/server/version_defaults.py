@@ -130,12 +130,16 @@ def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
     main = host.network_mode
     endpoints = dict(body.networking_config.endpoints_config or {})
     endpoint = endpoints.get(main) or EndpointSettings()
-    if endpoint.mac_address not in ("", body.mac_address):
+    # Settings that don't name the main network stay as they are: an entry more would be a network more. The engine
+    # gives the address to the container's first network then.
+    without_main = bool(endpoints) and main not in endpoints
+    takers = endpoints.values() if without_main else [endpoint]
+    if all(each.mac_address not in ("", body.mac_address) for each in takers):
         raise InvalidArgument(
             "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be "
             "left empty"
         )
-    if _is_shared(main):
+    if without_main or _is_shared(main):
         return body
     endpoints[main] = msgspec.structs.replace(endpoint, mac_address=body.mac_address)
     wish = msgspec.structs.replace(body.networking_config, endpoints_config=endpoints)

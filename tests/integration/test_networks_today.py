@@ -87,6 +87,23 @@ def test_names_and_hardware_addresses(now: Api) -> None:
     assert (refused.status, "must match" in refused.message) == (400, True)
 
 
+@pytest.mark.promise("1.44/containers.create.body.MacAddress")
+def test_the_hardware_address_of_a_container_adds_no_network(now: Api) -> None:
+    inner = now.ok("POST", "/networks/create", {"Name": "inner", "Internal": True})["Id"]
+    mac = "02:11:22:33:44:55"
+    body = {"Image": "busybox", "Cmd": ["sleep", "99"], "MacAddress": mac}
+    for mode in ("", "default", "bridge", inner):
+        wish = {"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": {"inner": {}}}}
+        container = now.ok("POST", "/containers/create", body | wish)["Id"]
+        now.ok("POST", f"/containers/{container}/start")
+        assert list(now.inspect(container)["NetworkSettings"]["Networks"]) == ["inner"]
+        assert now.exec(container, "sh", "-c", "cat /sys/class/net/eth*/address")[1].split() == [mac]
+        now.ok("DELETE", f"/containers/{container}", force=1)
+    other = {"NetworkingConfig": {"EndpointsConfig": {"inner": {"MacAddress": "02:00:00:00:00:01"}}}}
+    refused = now("POST", "/containers/create", body | other)
+    assert (refused.status, "must match" in refused.message) == (400, True)
+
+
 @pytest.mark.promise("1.30/networks.create.body.ConfigFrom", "1.30/networks.create.body.ConfigOnly")
 def test_settings_alone_for_other_networks(now: Api) -> None:
     config = {"Subnet": "10.91.0.0/24", "Gateway": "10.91.0.9"}
