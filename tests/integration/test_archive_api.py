@@ -101,6 +101,7 @@ def test_archives_out(api: Api, running: bool, tmp_path: Path) -> None:
         assert api(method, path, path="/d/e/x/.").status == 400
         assert api(method, path, path="/nope").status == 404
         assert api(method, "/containers/nobody/archive", path="/").status == 404
+        assert api(method, "/containers/nobody/archive").status == 400
         for system in ("/proc/cpuinfo", "/sys/kernel", "/dev/null"):
             assert api(method, path, path=system).status == 404
     assert api("GET", path).message == "bad parameter: path cannot be empty"

@@ -174,8 +174,8 @@ class Builder:
 
         Raises: NotFound (container), InvalidArgument (name, changes, configuration).
         """
-        container = self._containers.get(options.container)
         target = _target(options)
+        container = self._containers.get(options.container)
         own: ContainerConfig = container.record.config
         config = _image_config(options.config or own)
         config = _merged(apply_changes(config, options.changes), _image_config(own))

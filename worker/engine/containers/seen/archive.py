@@ -69,15 +69,15 @@ class Archiver:
 
     async def stat(self, ref: str, path: str) -> PathStat:
         """The entry at `path`. Raises NotFound, InvalidArgument (a file in place of an asserted directory)."""
-        container = self._kit.store.get(ref)
         place = Place.parse(path)
+        container = self._kit.store.get(ref)
         async with self._view(container) as view:
             return await self._pool.run(_look, view.root, place, ref)
 
     async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
         """The entry at `path`, and a tar of it. Raises as `stat`."""
-        container = self._kit.store.get(ref)
         place = Place.parse(path)
+        container = self._kit.store.get(ref)
         async with contextlib.AsyncExitStack() as stack:
             view = await stack.enter_async_context(self._view(container))
             found = await self._pool.run(_look, view.root, place, ref)
@@ -110,8 +110,8 @@ class Archiver:
 
         Raises: NotFound, InvalidArgument (no directory, a bad archive), Forbidden (read-only).
         """
-        container = self._kit.store.get(ref)
         place = Place.parse(path)
+        container = self._kit.store.get(ref)
         source = _Body(body)
         async with self._view(container) as view:
             try:
