@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from http.client import RemoteDisconnected
 from urllib.parse import quote
 
 from lab.paths import newer
@@ -156,7 +157,10 @@ def _name(command: Command) -> str:
 def _asked(engine: Engine, method: str, path: str, body: str) -> Outcome:
     """The answer to a request, told as the docker CLI tells it."""
     path, headers = quote(path, safe="/?&=%+"), {"Content-Type": "application/json"} if body else {}
-    answer = ask(engine.socket, method, f"/v{engine.version}{path}", body or None, headers)
+    try:
+        answer = ask(engine.socket, method, f"/v{engine.version}{path}", body or None, headers)
+    except RemoteDisconnected:
+        return Outcome(0, "", "(hung up without an answer)\n")
     text = answer.body.decode(errors="backslashreplace")
     if answer.status >= 400:
         return Outcome(answer.status, "", f"Error response from daemon: {answer.message}\n" if text else "")
