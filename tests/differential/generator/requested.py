@@ -39,6 +39,12 @@ REQUESTED: tuple[Meant, ...] = (
         dockerd=".*EndpointsConfig is nil.*",
         ends=True,
     ),
+    Meant(
+        r"create\.err",
+        "a container's hardware address goes to its first network, whichever the network mode names",
+        dockerd=".*unable to migrate container-wide MAC address.*",
+        ends=True,
+    ),
     Meant(r"end\.json/containers/.*/Config/Volumes/.*", "a path is kept without a slash at its end"),
     Meant(
         r"create\.err",
