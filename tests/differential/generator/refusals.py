@@ -254,6 +254,13 @@ REFUSALS: tuple[Meant, ...] = (
     ),
     Meant(_START, "dockerd 28 breaks off at an empty group", dockerd=r".*: EOF\..*", ends=True),
     Meant(
+        r"(start|restart)\.err",
+        "dockerd 28 breaks off at an empty group; these commands tell it without a full stop",
+        r".*unable to find group : .*",
+        r".*error during connect: Post \S+: EOF\n.*",
+        ends=True,
+    ),
+    Meant(
         r"(run|create)\.err",
         "the text names the place in the container, not that on the host",
         r".*over existing file, file exists /etc/hosts\W.*",
