@@ -130,7 +130,7 @@ def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
     main = host.network_mode
     endpoints = dict(body.networking_config.endpoints_config or {})
     endpoint = endpoints.get(main) or EndpointSettings()
-    # Settings that don't name the main network stay as they are: an entry more would be a network more. The engine
+    # The container joins every network in `endpoints`, so the main network is not added beside others. The engine
     # gives the address to the container's first network then.
     without_main = bool(endpoints) and main not in endpoints
     takers = endpoints.values() if without_main else [endpoint]

@@ -162,8 +162,8 @@ class Restorer:
                     log.error("remains of a container stay container=%s error=%s", container_id[:12], error)
 
     async def _may_end(self, container_id: str) -> bool:
-        """Whether an unknown process may be ended. That holds for a container that was being made or removed, and for a
-        container of another user namespace: a change of `userns-remap` ends such containers."""
+        """Whether an unknown process may be ended: yes, if the container's creation or removal was interrupted. Also
+        yes for a container of another user namespace, because a change of `userns-remap` ends such containers."""
         if await self._rootfs.abandoned(container_id):
             return True
         return await self._kit.disk.run(self._kit.layout.is_elsewhere, container_id)
