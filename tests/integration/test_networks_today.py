@@ -87,7 +87,6 @@ def test_names_and_hardware_addresses(now: Api) -> None:
     assert (refused.status, "must match" in refused.message) == (400, True)
 
 
-@pytest.mark.promise("1.44/containers.create.body.MacAddress")
 def test_the_hardware_address_of_a_container_adds_no_network(now: Api) -> None:
     inner = now.ok("POST", "/networks/create", {"Name": "inner", "Internal": True})["Id"]
     mac = "02:11:22:33:44:55"
