@@ -1,67 +1,132 @@
-"""libnftables in this process, by ctypes. A context belongs to the network namespace of the thread that made it.
+"""nftables, through libnftables in a helper process (`nfthelper.py` says why).
 
-The host's context lives in one thread (`Nft`). Contexts for containers exist only during `netns.call` (`apply_here`).
+A context belongs to the network namespace of the thread that created it. The host's context is used by one thread
+(`Nft`). Contexts for containers exist only during `netns.call` (`apply_here`).
 """
 
 from __future__ import annotations
 
-import ctypes
-import ctypes.util
-from functools import cache
-from typing import Any
+import atexit
+import socket
+import subprocess
+import sys
+import threading
 
 from api.errors import Internal
 from base.offload import Pool
+from worker.engine.networks.kernel import nfthelper
+from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
 
-_JSON = 1 << 4
-"""NFT_CTX_OUTPUT_JSON of nftables/libnftables.h."""
+
+class _Helper:
+    """The helper process. It is started on first use, and again if it has died. Blocking; thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._running: tuple[subprocess.Popen[bytes], socket.socket] | None = None
+
+    def open_context(self, connection: socket.socket) -> None:
+        """Serve a context of the calling thread's network namespace on `connection`. Raises OSError."""
+        with open("/proc/thread-self/ns/net", "rb") as namespace, self._lock:
+            descriptors = [connection.fileno(), namespace.fileno()]
+            if self._running is not None:
+                try:
+                    socket.send_fds(self._running[1], [b"c"], descriptors)
+                    return
+                except ConnectionError:
+                    self._stop()
+            self._running = self._start()
+            socket.send_fds(self._running[1], [b"c"], descriptors)
+
+    def close(self) -> None:
+        with self._lock:
+            self._stop()
+
+    @staticmethod
+    def _start() -> tuple[subprocess.Popen[bytes], socket.socket]:
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            with theirs, open("/proc/self/ns/net", "rb") as namespace:
+                passed = (theirs.fileno(), namespace.fileno())
+                process = subprocess.Popen(
+                    [sys.executable, "-I", "-S", nfthelper.__file__, *map(str, passed)],
+                    pass_fds=passed,
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.DEVNULL,
+                    cwd="/",
+                    start_new_session=True,  # the daemon still needs nftables after Ctrl-C, to clean up
+                )
+        except BaseException:
+            ours.close()
+            raise
+        return process, ours
+
+    def _stop(self) -> None:
+        if self._running is not None:
+            process, control = self._running
+            self._running = None
+            control.close()
+            process.kill()
+            process.wait()
 
 
-@cache
-def _library() -> Any:
-    """Raises Internal when libnftables is not installed."""
-    try:
-        library = ctypes.CDLL("libnftables.so.1")
-    except OSError as error:
-        raise Internal(f"libnftables is not installed: {error}") from None
-    library.nft_ctx_new.restype = ctypes.c_void_p
-    library.nft_ctx_new.argtypes = [ctypes.c_uint32]
-    for name in ("nft_ctx_free", "nft_ctx_buffer_output", "nft_ctx_buffer_error"):
-        getattr(library, name).argtypes = [ctypes.c_void_p]
-    library.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
-    library.nft_ctx_output_set_flags.argtypes = [ctypes.c_void_p, ctypes.c_uint]
-    for name in ("nft_ctx_get_output_buffer", "nft_ctx_get_error_buffer"):
-        getattr(library, name).restype = ctypes.c_char_p
-        getattr(library, name).argtypes = [ctypes.c_void_p]
-    return library
+_helper = _Helper()
+atexit.register(_helper.close)
 
 
 class Context:
-    """One libnftables context. Blocking; not thread-safe; bound to the namespace in which it was made."""
+    """One libnftables context. Blocking; not thread-safe; bound to the namespace in which it was created."""
 
     def __init__(self) -> None:
-        self._library = _library()
-        self._context = self._library.nft_ctx_new(0)
-        if not self._context:
-            raise Internal("libnftables gave no context")
-        self._library.nft_ctx_buffer_output(self._context)
-        self._library.nft_ctx_buffer_error(self._context)
+        """Raises Internal, for example if libnftables is not installed."""
+        try:
+            try:
+                self._open()
+            except ConnectionError:  # the helper was exiting when it got the request
+                self._open()
+        except OSError as error:
+            raise Internal(f"nftables: failed to start the helper process: {error}") from None
+
+    def _open(self) -> None:
+        self._connection, theirs = socket.socketpair()
+        try:
+            with theirs:
+                _helper.open_context(theirs)
+            self._response()
+        except BaseException:
+            self._connection.close()
+            raise
 
     def run(self, commands: str, *, json: bool = False) -> str:
-        """Run all commands as one transaction; returns their output if `json` is set. Raises Internal with libnftables'
-        message."""
-        self._library.nft_ctx_output_set_flags(self._context, _JSON if json else 0)
-        failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
-        output: bytes = self._library.nft_ctx_get_output_buffer(self._context) or b""
-        error: bytes = self._library.nft_ctx_get_error_buffer(self._context) or b""
-        if failed:
-            raise Internal(f"nftables: {error.decode(errors='replace').strip()}")
-        return output.decode()
+        """Run all commands as one transaction, and return their output, as JSON if `json` is set.
+
+        Raises Internal with libnftables' message, or if the helper process died. In that case the transaction was
+        applied either completely or not at all.
+        """
+        try:
+            send_frame(self._connection, nfthelper.JSON if json else nfthelper.TEXT, commands.encode())
+            return self._response()
+        except OSError as error:
+            raise Internal(f"nftables: the helper process exited: {error}") from None
+
+    def _response(self) -> str:
+        kind, body = receive_frame(self._connection)
+        if kind == nfthelper.FAILED:
+            raise Internal(body.decode(errors="replace"))
+        return body.decode()
+
+    @property
+    def connected(self) -> bool:
+        """False once the helper process that served this context has died."""
+        try:
+            self._connection.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
 
     def free(self) -> None:
-        """Once; the context can't be used after."""
-        self._library.nft_ctx_free(self._context)
-        self._context = None
+        """The context cannot be used afterwards."""
+        self._connection.close()
 
 
 class Nft:
@@ -72,10 +137,13 @@ class Nft:
         self._context: Context | None = None
 
     async def run(self, commands: str, *, json: bool = False) -> str:
-        """Run one atomic transaction; see `Context.run`. Raises Internal if nothing was applied."""
+        """Run one atomic transaction; see `Context.run`. Raises Internal."""
         return await self._pool.run(self._run, commands, json) if commands else ""
 
     def _run(self, commands: str, json: bool) -> str:
+        if self._context is not None and not self._context.connected:
+            self._context.free()
+            self._context = None
         if self._context is None:
             self._context = Context()
         return self._context.run(commands, json=json)

@@ -1,0 +1,151 @@
+"""The helper process that calls libnftables for the daemon. Run as `python -I -S nfthelper.py CONTROL NAMESPACE`.
+
+libnftables cannot run in the daemon: it passes its netlink socket to `select()`, which aborts the process if the
+descriptor is 1024 or higher, and it calls `exit()` if it cannot open that socket. This process has few
+descriptors, so neither happens.
+
+CONTROL is a SOCK_SEQPACKET socket. Each message on it opens one libnftables context and carries two descriptors: a
+stream socket for the context's requests, and its network namespace. The helper responds once when the context is
+ready, and once for each request. It exits when CONTROL is closed. NAMESPACE is the network namespace in which the
+helper waits, so that it never keeps a container's namespace alive.
+
+Standard library only, to start quickly and stay small.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import socket
+import struct
+import sys
+import threading
+
+TEXT, JSON = 0, 1
+"""Request types: the format of the commands' output."""
+OK, FAILED = 0, 1
+"""Response types."""
+CONTEXTS_MAX = 256
+"""Each context uses at most three descriptors. More contexts wait for a free one."""
+
+_HEADER = struct.Struct("=BI")
+_NFT_CTX_OUTPUT_JSON = 1 << 4
+_CLONE_NEWNET = 0x40000000
+
+
+def send_frame(connection: socket.socket, kind: int, body: bytes) -> None:
+    """Raises OSError."""
+    connection.sendall(_HEADER.pack(kind, len(body)) + body, socket.MSG_NOSIGNAL)
+
+
+def receive_frame(connection: socket.socket) -> tuple[int, bytes]:
+    """The type and body of the next frame. Raises OSError, also at the end of the stream."""
+    kind, size = _HEADER.unpack(_receive(connection, _HEADER.size))
+    return kind, _receive(connection, size)
+
+
+def _receive(connection: socket.socket, size: int) -> bytes:
+    data = bytearray()
+    while len(data) < size:
+        if not (chunk := connection.recv(size - len(data))):
+            raise ConnectionResetError("connection closed")
+        data += chunk
+    return bytes(data)
+
+
+def _load_library() -> ctypes.CDLL:
+    """Raises OSError if libnftables is not installed."""
+    library = ctypes.CDLL("libnftables.so.1")
+    library.nft_ctx_new.restype = ctypes.c_void_p
+    library.nft_ctx_new.argtypes = [ctypes.c_uint32]
+    for name in ("nft_ctx_free", "nft_ctx_buffer_output", "nft_ctx_buffer_error"):
+        getattr(library, name).argtypes = [ctypes.c_void_p]
+    library.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
+    library.nft_ctx_output_set_flags.argtypes = [ctypes.c_void_p, ctypes.c_uint]
+    for name in ("nft_ctx_get_output_buffer", "nft_ctx_get_error_buffer"):
+        getattr(library, name).restype = ctypes.c_char_p
+        getattr(library, name).argtypes = [ctypes.c_void_p]
+    return library
+
+
+class _Server:
+    """Serves each context in a new thread, because a network namespace is a property of a thread."""
+
+    def __init__(self) -> None:
+        self._libc = ctypes.CDLL(None, use_errno=True)
+        self._library: ctypes.CDLL | None = None
+        self._free_slots = threading.Semaphore(CONTEXTS_MAX)
+
+    def enter(self, namespace: int) -> None:
+        """Move the calling thread to a network namespace, and close the descriptor. Raises OSError."""
+        try:
+            # setns() needs privileges even for the current namespace, and `shoald doctor` may run without them.
+            current = os.path.samestat(os.fstat(namespace), os.stat("/proc/thread-self/ns/net"))
+            if not current and self._libc.setns(namespace, _CLONE_NEWNET) != 0:
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        finally:
+            os.close(namespace)
+
+    def run(self, control: socket.socket) -> None:
+        """Returns when the daemon has closed `control`."""
+        while True:
+            self._free_slots.acquire()
+            message, descriptors, _, _ = socket.recv_fds(control, 1, 2)
+            if not message:
+                return
+            threading.Thread(target=self._serve, args=descriptors, daemon=True).start()
+
+    def _serve(self, descriptor: int, namespace: int) -> None:
+        try:
+            with socket.socket(fileno=descriptor) as connection:
+                problem = self._prepare(namespace)
+                if problem:
+                    send_frame(connection, FAILED, problem.encode())
+                else:
+                    self._serve_context(connection)
+        except OSError:
+            pass  # the daemon has closed the connection
+        finally:
+            self._free_slots.release()
+
+    def _prepare(self, namespace: int) -> str:
+        """Enter the namespace and load the library. Returns the error message, if any."""
+        try:
+            self.enter(namespace)
+        except OSError as error:
+            return f"nftables: failed to enter the network namespace: {error.strerror}"
+        try:
+            self._library = self._library or _load_library()
+        except OSError as error:
+            return f"libnftables is not installed: {error}"
+        return ""
+
+    def _serve_context(self, connection: socket.socket) -> None:
+        library = self._library
+        assert library is not None
+        context = library.nft_ctx_new(0)
+        try:
+            library.nft_ctx_buffer_output(context)
+            library.nft_ctx_buffer_error(context)
+            send_frame(connection, OK, b"")
+            while True:
+                kind, commands = receive_frame(connection)
+                library.nft_ctx_output_set_flags(context, _NFT_CTX_OUTPUT_JSON if kind == JSON else 0)
+                failed = library.nft_run_cmd_from_buffer(context, commands)
+                # Reading a buffer also resets it, so both are always read.
+                output = library.nft_ctx_get_output_buffer(context) or b""
+                error = library.nft_ctx_get_error_buffer(context) or b""
+                send_frame(connection, *((FAILED, b"nftables: " + error.strip()) if failed else (OK, output)))
+        finally:
+            library.nft_ctx_free(context)
+
+
+def _main(control: int, namespace: int) -> None:
+    server = _Server()
+    server.enter(namespace)
+    server.run(socket.socket(fileno=control))
+    os._exit(0)  # threads may still be inside the library
+
+
+if __name__ == "__main__":
+    _main(int(sys.argv[1]), int(sys.argv[2]))
