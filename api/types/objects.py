@@ -264,6 +264,9 @@ class Task(Record, frozen=True, kw_only=True):
     """When the first of them ended, ns."""
     home: str = ""
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
+    stop_first: bool = False
+    """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
+    tasks that a release before 0.2.0 created."""
 
     @property
     def name(self) -> str:

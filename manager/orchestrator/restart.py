@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
@@ -68,11 +69,21 @@ def stopped(task: Task, nodes: Mapping[str, Node]) -> bool:
     return node is None or node.status.state is NodeState.DOWN
 
 
+def _may_share_data(task: Task, other: Task) -> bool:
+    """A bind mount or a volume with a driver can be the same network file system on two nodes."""
+    mounts = task.spec.container_spec.mounts
+    if other.node_id != task.node_id:
+        mounts = [mount for mount in mounts if not is_local_volume(mount)]
+    return shared_mount(mounts, other.spec.container_spec.mounts) is not None
+
+
 def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
     """The earliest start of a task held at READY, in ns, if no earlier task stops until then; 0: at once. None: only
-    after the stop of an earlier task, which has ports or resources of the same node."""
+    after the stop of an earlier task, which has ports or resources of the same node, or may write to the same data."""
     stopping = [other for other in before if not stopped(other, nodes)]
     if (task.host_ports or task.generic_resources) and any(other.node_id == task.node_id for other in stopping):
+        return None
+    if any(_may_share_data(task, other) for other in stopping):
         return None
     if stopping:
         return max(other.meta.updated_at for other in stopping) + STOP_WAIT_NS

@@ -1,8 +1,9 @@
 """The present plan for a slot of a service. Pure.
 
 Invariant: at most a single task of a slot is wanted (desired state up to RUNNING). It may run only after the stop of
-all earlier tasks, or some time after the order to stop them (`restart.release_time`). With the order `start-first` the
-old task is wanted, too, until the new task has run for a moment.
+all earlier tasks, or some time after the order to stop them (`restart.release_time`). The tasks of a down node count as
+stopped here; if the node returns, it holds the new task back itself (`worker.exec.predecessors`). With the order
+`start-first` the old task is wanted, too, until the new task has run for a moment.
 """
 
 from __future__ import annotations
@@ -198,6 +199,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
         home=_home(service, slot.newest),
+        stop_first=service.job is None and not starts_first(service),
     )
     task = _after_failures(task, slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0

@@ -25,6 +25,7 @@ from base.supervise import TaskOwner
 from worker.agent.limits import LAG_TOLERATED_S
 from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage, AssignedTask
+from worker.exec.barrier import StartBarrier
 from worker.exec.controller import RETRY_S, Controller, TaskEngine
 
 log = logging.getLogger(__name__)
@@ -39,6 +40,7 @@ class TaskManager:
         self._engine = engine
         self._clock = clock
         self._owner = TaskOwner("tasks")
+        self._barrier = StartBarrier(clock)
         self._tasks: dict[str, AssignedTask] = {}
         self._controllers: dict[str, Controller] = {}
         self._index, self._index_at = 0, 0.0
@@ -120,12 +122,20 @@ class TaskManager:
         controllers."""
         for container_id in await self._engine.strays(known):
             log.warning("a container of a task that nobody knows is removed container=%s", container_id)
+            self._barrier.track_stray(container_id)
             self._owner.spawn(self._remove_stray(container_id), name=container_id)
         self._strays_sought = True
 
     async def _remove_stray(self, container_id: str) -> None:
+        while True:
+            try:
+                await self._engine.stop(container_id, STOP_GRACE_NS)
+                break
+            except ShoalError as error:
+                log.warning("failed to stop container, retrying container=%s error=%s", container_id, error)
+                await asyncio.sleep(RETRY_S)
+        self._barrier.release_stray(container_id)
         try:
-            await self._engine.stop(container_id, STOP_GRACE_NS)
             await self._engine.remove(container_id)
         except ShoalError as error:
             log.error("a container could not be removed container=%s error=%s", container_id, error)
@@ -171,7 +181,7 @@ class TaskManager:
     def _control(self, item: AssignedTask) -> None:
         task_id = item.task.id
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
-        controller = Controller(task, item.status, self._engine, self._moved, self._clock)
+        controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier)
         self._controllers[task_id] = controller
         self._owner.spawn(self._drive(task_id, controller), name=task_id)
 

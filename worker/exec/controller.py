@@ -20,14 +20,15 @@ from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.use import Spent
 from base.clock import Clock
+from worker.exec.barrier import StartBarrier
 from worker.exec.payloads import Payloads, used
-from worker.exec.step import Action, Observation, failure, step, stop_grace_ns
+from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
 
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
-_INTERRUPTIBLE = frozenset({Action.PREPARE, Action.WAIT})
+_INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT})
 """The wish to end the task interrupts these actions; all others are quick or must be finished."""
 
 
@@ -91,7 +92,9 @@ Report = Callable[[str, TaskStatus], Awaitable[None]]
 class Controller:
     """A task on this node."""
 
-    def __init__(self, task: Task, status: TaskStatus, engine: TaskEngine, report: Report, clock: Clock) -> None:
+    def __init__(
+        self, task: Task, status: TaskStatus, engine: TaskEngine, report: Report, clock: Clock, barrier: StartBarrier
+    ) -> None:
         self.task = task
         self.status = status
         self._engine = engine
@@ -101,6 +104,10 @@ class Controller:
         self._ending = asyncio.Event()
         if task.desired_state > TaskState.RUNNING:
             self._ending.set()
+        self._barrier = barrier
+        self._exited = False
+        """The container is not running and will never start."""
+        barrier.track(task, status)
 
     def update(self, task: Task) -> None:
         """The managers' wish changed. A desired state never goes back, whatever order messages came in."""
@@ -110,6 +117,7 @@ class Controller:
         if desired > TaskState.RUNNING:
             self._ending.set()
         self.task = replace(task, desired_state=desired)
+        self._track(self.status)
 
     def retire(self) -> None:
         """The task has left this node: stop, remove, end."""
@@ -125,7 +133,11 @@ class Controller:
                 log.warning("container not observed task_id=%s error=%s", self.task.id, error)
                 await self._pause()
                 continue
-            next_ = step(self.task, self.status, seen, self._clock.now_ns())
+            if seen.phase is not Phase.RUNNING and (self._ending.is_set() or self.status.state.terminal):
+                self._exited = True
+                self._barrier.release(self.task)
+            hold = self._barrier.hold(self.task) if about_to_start(self.task, self.status, seen) else None
+            next_ = step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
             if next_.status is not None:
                 await self._move(next_.status)
             elif next_.action is Action.DONE:
@@ -134,12 +146,17 @@ class Controller:
                 assert next_.action is not None
                 await self._act(next_.action, seen)
 
+    def _track(self, status: TaskStatus) -> None:
+        if not self._exited:
+            self._barrier.track(self.task, status)
+
     async def _move(self, status: TaskStatus) -> None:
         log.info(
             "task state task_id=%s service=%s from=%s to=%s desired=%s err=%s",
             self.task.id, self.task.service_name, self.status.state.label, status.state.label,
             self.task.desired_state.label, status.err,
         )  # fmt: skip
+        self._track(status)  # before any await: other controllers must see this decision
         await self._report(self.task.id, status)
         self.status = status
 
@@ -174,6 +191,8 @@ class Controller:
         match action:
             case Action.PREPARE:
                 await self._engine.prepare(self.task)
+            case Action.HOLD:
+                await self._barrier.wait(self.task)
             case Action.START:
                 await self._engine.start(seen.container_id)
             case Action.WAIT:

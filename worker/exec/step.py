@@ -48,6 +48,8 @@ class Action(enum.Enum):
 
     PREPARE = "prepare"
     """Pull a missing image, create the container."""
+    HOLD = "hold"
+    """Until an earlier task on this node has exited."""
     START = "start"
     WAIT = "wait"
     """Until the container has ended or its health has changed."""
@@ -79,18 +81,27 @@ _MESSAGES = {
 """The words in `docker service ps`. A failure keeps the message of the state before."""
 
 
-def step(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def step(task: Task, status: TaskStatus, seen: Observation, now_ns: int, hold: str = "") -> Step:
     """The next step for a task.
 
     Args:
         status: the last status recorded on this node, maybe unknown to the managers.
         seen: freshly observed, after the last action.
+        hold: why the container must not start yet (`worker.exec.predecessors`); empty if it may.
     """
     if status.state.terminal:
         return _ended(task, seen)
     if task.desired_state > TaskState.RUNNING:
         return _stopping(status, seen, now_ns)
+    if hold and about_to_start(task, status, seen):
+        return Step(action=Action.HOLD) if status.err == hold else Step(status=replace(status, err=hold))
     return _STEPS[max(status.state, TaskState.ASSIGNED)](task, status, seen, now_ns)
+
+
+def about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool:
+    """Whether the task is prepared and should run, and its container has not been started."""
+    prepared = status.state in (TaskState.READY, TaskState.STARTING)
+    return prepared and task.desired_state is TaskState.RUNNING and seen.phase is Phase.CREATED
 
 
 def failure(status: TaskStatus, error: str, now_ns: int) -> TaskStatus:

@@ -12,6 +12,7 @@ from api.server.http import Route, empty, filters, flag, is_first, read_json, re
 from api.server.queries import boolean, required_version
 from api.server.views import service_view
 from api.types.auth import decode_auth
+from api.types.mountsharing import start_first_warning
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceUpdated
 
@@ -35,6 +36,11 @@ def _auth(request: web.Request) -> str:
         return ""
 
 
+def _warnings(spec: ServiceSpec) -> list[str] | None:
+    warning = start_first_warning(spec)
+    return [warning] if warning else None
+
+
 def routes(backend: ClusterBackend) -> list[Route]:
     """The routes of this area."""
 
@@ -48,8 +54,9 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        service_id = await control.create_service(await read_json(request, ServiceSpec), _auth(request))
-        return reply(request, ServiceCreated(id=service_id), status=201)
+        spec = await read_json(request, ServiceSpec)
+        service_id = await control.create_service(spec, _auth(request))
+        return reply(request, ServiceCreated(id=service_id, warnings=_warnings(spec)), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -87,7 +94,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
                 raise InvalidArgument("service does not have a previous spec")
         await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):
-            return reply(request, ServiceUpdated())
+            return reply(request, ServiceUpdated(warnings=None if back else _warnings(spec)))
         return empty(200)
 
     return [

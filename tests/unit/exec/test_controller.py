@@ -13,6 +13,7 @@ from api.errors import Internal, InvalidArgument, NotFound
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import SystemClock
 from tests.unit.exec.engine import Box, FakeEngine
+from worker.exec.barrier import StartBarrier
 from worker.exec.controller import Controller
 from worker.exec.step import Phase
 
@@ -28,7 +29,7 @@ class Driven:
         self.engine = engine
         self.reported: list[TaskStatus] = []
         self._news = asyncio.Condition()
-        self.controller = Controller(task, status, engine, self._report, SystemClock())
+        self.controller = Controller(task, status, engine, self._report, SystemClock(), StartBarrier(SystemClock()))
 
     async def _report(self, task_id: str, status: TaskStatus) -> None:
         assert task_id == TASK.id

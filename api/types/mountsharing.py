@@ -1,0 +1,73 @@
+"""What the mounts of a task say about its data: whether it is tied to a node, and who else can write to it. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable
+from pathlib import PurePosixPath
+
+from api.types.swarm import Mount, ServiceSpec
+
+_PER_TASK_PLACEHOLDERS = (".Task.ID", ".Task.Name")
+
+
+def is_persistent(mount: Mount) -> bool:
+    """Whether the data outlives the task: a named volume or a bind mount."""
+    return mount.type in ("volume", "bind") and bool(mount.source)
+
+
+def is_local_volume(mount: Mount) -> bool:
+    """Whether this is a named volume on the node's own disk. With an `addr` option, as for NFS and CIFS, the `local`
+    driver mounts a remote file system."""
+    if mount.type != "volume" or not mount.source:
+        return False
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if driver is None:
+        return True
+    remote = "addr=" in driver.options.get("o", "") or driver.options.get("type", "").startswith(("nfs", "cifs", "smb"))
+    return driver.name in ("", "local") and not remote
+
+
+def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
+    """The names of the local volumes that a slot's tasks write to, one task after the other."""
+    names = (
+        mount.source for mount in mounts if is_local_volume(mount) and not mount.read_only and not _per_task(mount)
+    )
+    return list(dict.fromkeys(names))
+
+
+def shared_mount(first: Iterable[Mount], second: Iterable[Mount]) -> Mount | None:
+    """A mount of `first` whose data `second` also mounts, if at least one of them can write to it."""
+    others = [mount for mount in second if is_persistent(mount)]
+    for mount in filter(is_persistent, first):
+        if not _per_task(mount) and any(_overlap(mount, other) for other in others):
+            return mount
+    return None
+
+
+def start_first_warning(spec: ServiceSpec) -> str:
+    """The warning for a service whose old and new task can write to one local volume at once; empty for others."""
+    volumes = writable_local_volumes(spec.task_template.container_spec.mounts)
+    configs = {"--update-order": spec.update_config, "--rollback-order": spec.rollback_config}
+    flags = [flag for flag, config in configs.items() if config is not None and config.order == "start-first"]
+    if not volumes or not flags:
+        return ""
+    return (
+        f"the order start-first is used with the writable local volume {volumes[0]}: the old and the new task "
+        "will write to it at the same time, which corrupts a database. "
+        f"Use {' '.join(f'{flag} stop-first' for flag in flags)} unless the program supports concurrent writers."
+    )
+
+
+def _per_task(mount: Mount) -> bool:
+    """Whether the source is a template that expands differently for each task."""
+    return "{{" in mount.source and any(name in mount.source for name in _PER_TASK_PLACEHOLDERS)
+
+
+def _overlap(one: Mount, other: Mount) -> bool:
+    if one.type != other.type or (one.read_only and other.read_only):
+        return False
+    if one.type == "volume":
+        return one.source == other.source
+    first, second = (PurePosixPath(posixpath.normpath(mount.source)) for mount in (one, other))
+    return first.is_relative_to(second) or second.is_relative_to(first)

@@ -1,0 +1,197 @@
+"""A node never runs a task beside the stopping task that it replaces."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.dispatch import AssignmentsMessage
+from api.types.objects import Task, TaskState, TaskStatus
+from api.types.swarm import ContainerSpec, Mount, TaskSpec
+from base.clock import SystemClock
+from tests.unit.exec.engine import Box, FakeEngine
+from worker.agent.storage import AgentStorage
+from worker.agent.tasks import TaskManager
+from worker.exec import predecessors
+from worker.exec.step import UNHEALTHY, Phase
+
+S = TaskState
+VOLUME = Mount(source="data", target="/data")
+
+
+def task(task_id, *mounts, **fields):
+    spec = TaskSpec(container_spec=ContainerSpec(image="postgres", mounts=list(mounts)))
+    defaults = {"service_id": "s1", "service_name": "db", "slot": 1, "stop_first": True}
+    return Task(id=task_id, spec=spec, status=TaskStatus(state=S.ASSIGNED), **defaults | fields)
+
+
+def stopped(task):
+    return replace(task, desired_state=S.SHUTDOWN)
+
+
+class SlowStops(FakeEngine):
+    """Containers ignore the stop signal until `may_exit` is set."""
+
+    def __init__(self):
+        super().__init__()
+        self.may_exit = asyncio.Event()
+
+    async def stop(self, container_id, grace_ns):
+        await self.may_exit.wait()
+        await super().stop(container_id, grace_ns)
+
+
+class Node:
+    def __init__(self, directory):
+        self.directory, self.engine = directory, SlowStops()
+
+    @asynccontextmanager
+    async def daemon(self):
+        storage = AgentStorage(self.directory)
+        await storage.open()
+        self.tasks = TaskManager(storage, self.engine, SystemClock())
+        try:
+            await self.tasks.start_up()
+            yield
+        finally:
+            await self.tasks.close()
+            await storage.close()
+
+    async def assign(self, *tasks):
+        await self.tasks.assign(AssignmentsMessage(complete=True, sequence=0, index=0, update_tasks=list(tasks)))
+
+    async def until(self, task_id, condition):
+        with self.tasks.watch() as changed:
+            async with asyncio.timeout(10):
+                while not condition(status := self.tasks.statuses()[task_id]):
+                    await changed.wait()
+                    changed.clear()
+        return status
+
+    async def running(self, task_id):
+        return await self.until(task_id, lambda status: status.state is S.RUNNING)
+
+    async def held(self, task_id):
+        """The reason why the task waits; empty if it started."""
+        return (await self.until(task_id, lambda status: status.err or status.state is S.RUNNING)).err
+
+    async def finish_stop(self, task_id):
+        assert self.engine.boxes[task_id].phase is Phase.CREATED
+        self.engine.may_exit.set()
+        assert (await self.running(task_id)).err == ""
+        assert [call for call, _ in self.engine.calls if call in ("start", "stop")][-2:] == ["stop", "start"]
+
+
+@pytest.fixture
+def node(tmp_path):
+    return Node(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "mount",
+    [VOLUME, Mount(type="bind", source="/srv/db", target="/data"), Mount(source="d{{.Task.Slot}}", target="/data")],
+    ids=["volume", "bind", "template"],
+)
+async def test_shared_data_holds_the_new_task_without_time_limit(node, mount, monkeypatch):
+    monkeypatch.setattr(predecessors, "STOP_WAIT_S", 0)
+    async with node.daemon():
+        await node.assign(old := task("old", mount))
+        await node.running("old")
+        await node.assign(task("new", mount), stopped(old))
+        assert (await node.held("new")).startswith("waiting for task old to stop: both use the ")
+        await node.finish_stop("new")
+
+
+@pytest.mark.parametrize(
+    "mounts", [[], [replace(VOLUME, read_only=True)], [Mount(target="/d")], [Mount(source="{{.Task.ID}}", target="/d")]]
+)
+async def test_without_shared_data_the_hold_has_a_time_limit(node, mounts, monkeypatch):
+    monkeypatch.setattr(predecessors, "STOP_WAIT_S", 0.05)
+    async with node.daemon():
+        await node.assign(old := task("old", *mounts))
+        await node.running("old")
+        await node.assign(stopped(old), task("new", *mounts))
+        await node.running("new")
+        assert node.engine.boxes["old"].phase is Phase.RUNNING
+
+
+async def test_the_hold_survives_a_daemon_restart(node):
+    async with node.daemon():
+        await node.assign(old := task("old", VOLUME))
+        await node.running("old")
+        await node.assign(task("new", VOLUME), stopped(old))
+        assert await node.held("new")
+    async with node.daemon():
+        await node.assign(task("new", VOLUME), stopped(old), task("other", slot=2))
+        await node.running("other")
+        await node.finish_stop("new")
+
+
+async def test_an_unhealthy_task_counts_until_its_container_has_exited(node):
+    async with node.daemon():
+        await node.assign(old := task("old", VOLUME))
+        await node.running("old")
+        node.engine.judge("old", UNHEALTHY)
+        await node.until("old", lambda status: status.state is S.FAILED)
+        await node.assign(old, task("new", VOLUME, stop_first=False))
+        assert await node.held("new")
+        await node.finish_stop("new")
+
+
+async def test_the_new_task_waits_also_when_the_stop_request_comes_later(node):
+    async with node.daemon():
+        await node.assign(old := task("old"))
+        await node.running("old")
+        await node.assign(old, task("new"))
+        assert await node.held("new") == "waiting for task old to stop"
+        await node.assign(stopped(old), task("new"))
+        await node.finish_stop("new")
+
+
+async def test_start_first_runs_both_tasks(node):
+    async with node.daemon():
+        await node.assign(old := task("old", VOLUME))
+        await node.running("old")
+        await node.assign(old, task("new", VOLUME, stop_first=False))
+        assert await node.held("new") == ""
+
+
+@pytest.mark.parametrize("fields", [{"service_id": "s2"}, {"slot": 2}], ids=["created again", "scaled up again"])
+async def test_a_removed_task_holds_back_the_next_user_of_its_volume(node, fields):
+    async with node.daemon():
+        await node.assign(task("old", VOLUME))
+        await node.running("old")
+        await node.assign(task("new", VOLUME, **fields))
+        assert await node.held("new")
+        await node.finish_stop("new")
+
+
+async def test_replicas_that_share_a_volume_do_not_wait_for_other_slots(node):
+    async with node.daemon():
+        await node.assign(first := task("first", VOLUME), task("second", VOLUME, slot=2))
+        await node.running("first")
+        await node.running("second")
+        await node.assign(first, task("third", VOLUME, slot=3))
+        assert await node.held("third") == ""
+
+
+async def test_a_container_of_an_unknown_task_holds_back_tasks_with_volumes(node):
+    node.engine.boxes["lost"] = Box("container-lost", Phase.RUNNING)
+    async with node.daemon():
+        await node.assign(task("new", VOLUME))
+        assert "unknown task" in await node.held("new")
+        await node.finish_stop("new")
+
+
+async def test_a_held_task_can_be_shut_down(node):
+    async with node.daemon():
+        await node.assign(old := task("old", VOLUME))
+        await node.running("old")
+        await node.assign(stopped(old), new := task("new", VOLUME))
+        assert await node.held("new")
+        await node.assign(stopped(old), stopped(new))
+        await node.until("new", lambda status: status.state is S.SHUTDOWN)
+        assert ("start", "new") not in node.engine.calls
