@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from daemon import VERSION, configfile, defaults
+from daemon import configfile, defaults, version
 from daemon.hosts import DEFAULT_HOST
 from daemon.options import ALL, FOREIGN, Foreign, Option
 from daemon.refusals import Refusals
@@ -147,7 +147,7 @@ def reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
-    parser.add_argument("-v", "--version", action="version", version=f"Shoal version {VERSION}")
+    parser.add_argument("-v", "--version", action="version", version=version.banner())
     parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--validate", action="store_const", const=True, help="check the configuration, and end")
     for option in ALL:

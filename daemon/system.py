@@ -39,6 +39,7 @@ from daemon import VERSION
 from daemon.config import Config
 from daemon.engine import Engine
 from daemon.hosts import split_host
+from daemon.version import commit, with_commit
 from worker.agent.description import MEMINFO, describe, memory_bytes
 from worker.engine.events.bus import Subscription
 from worker.engine.images.views import count_images
@@ -62,13 +63,14 @@ class System:
         self._id = _engine_id(config.data_root)
         self._filesystem = _filesystem(config.data_root)
         self._runtime_version = _program_version(config.runtime)
+        self._commit = commit()
 
     def version(self) -> VersionInfo:
         found = VersionInfo(
             version=VERSION,
             api_version=versions.text(versions.NEWEST),
             min_api_version=versions.text(versions.OLDEST),
-            git_commit="",
+            git_commit=self._commit,
             go_version=f"none (Python {platform.python_version()})",
             arch=_go_arch(),
             kernel_version=platform.release(),
@@ -193,7 +195,7 @@ class System:
         encryption = self._engine.networks.encryption()
         offered = generic.parse(self._config.node_generic_resources)
         return replace(
-            describe(VERSION, labels, plugins),
+            describe(with_commit(), labels, plugins),
             encryption=encryption,
             generic_resources=offered,
             service_options=self._config.allow_service_options,

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
+import daemon
 from api.wire.versions import NEWEST, text
+from daemon.version import commit
 from lab.lab import Lab, running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
@@ -86,6 +88,7 @@ def test_version(docker: Docker) -> None:
     assert_fields(answer.value, VERSION)
     assert answer.value["ApiVersion"] == text(NEWEST)
     assert answer.value["Os"] == "linux"
+    assert (answer.value["Version"], answer.value["GitCommit"]) == (daemon.VERSION, commit())
 
 
 @pytest.mark.promise(

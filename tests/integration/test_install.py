@@ -14,12 +14,14 @@ from pathlib import Path
 
 import pytest
 
+from daemon.version import banner, commit
 from lab.paths import ROOT
 from tests.integration.systemd import PROGRAM, Machine
 from tests.plugin_archive import config
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(not PROGRAM.exists(), reason="this machine has no systemd")]
 
+COPYRIGHT = "./usr/share/doc/shoal/copyright"
 UNPACK_S = 600.0
 """dpkg writes some thousand files one by one, and Python compiles them: minutes on a busy machine."""
 SHOALD = str(Path(sys.executable).parent / "shoald")
@@ -256,6 +258,9 @@ def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_
     assert "file:/srv/shoal/./shoal_" in machine.run(*apt, "download", "--print-uris", "shoal")
     (package,) = map(str, (ROOT / "dist").glob("shoal_*.deb"))
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)
+    assert machine.run("shoald", "--version").startswith(banner().removesuffix("-dirty"))
+    assert commit() in machine.run("dpkg-query", "-W", "-f", "${Version}", "shoal")
+    assert "Apache License" in machine.run("sh", "-c", f"dpkg-deb --fsys-tarfile {package} | tar -xO {COPYRIGHT}")
     assert "docker run" in machine.run("shoald", "install", "--docker-socket")
     machine.run("docker", "run", "-d", "--name", "stays", "busybox", "sleep", "1000")
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)  # as an upgrade

@@ -1,11 +1,12 @@
 """compose-test/provision makes a node of a machine that systemd runs, and the scenarios' ways to break it work there.
 
-Packages come from .tools/compose: the machine has no network."""
+The machine has no network: Debian packages come from .tools/compose, and the locked wheels are downloaded for it."""
 
 from __future__ import annotations
 
 import hashlib
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from lab.paths import ROOT, TOOLS
 from tests.integration.systemd import PROGRAM, Machine
 
 PACKAGES = TOOLS / "compose/debs"
-WHEELS = TOOLS / "compose/wheels"
+WHEELS = "/srv/wheels"
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 NOT_SYNCED = (".git", ".venv", ".tools", "*.egg-info", "__pycache__")
 
@@ -54,6 +55,10 @@ def index_of(packages: Path) -> str:
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """As Vagrant leaves it: the repository is in /srv/shoal, without what git ignores."""
+    wheels = tmp_path_factory.mktemp("wheels")
+    locks = ["-r", "requirements/build.txt", "-r", "requirements/run.txt"]
+    download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:", "--python-version=3.11"]
+    subprocess.run([*download, *locks, "-d", wheels], cwd=ROOT, check=True)
     machine = Machine(tmp_path_factory.mktemp("machine") / "disk")
     try:
         machine.power_on()
@@ -61,6 +66,8 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         synced = " ".join(f"--exclude='{name}'" for name in NOT_SYNCED)
         machine.run("sh", "-c", f"mkdir -p /srv/shoal && tar -C {ROOT} {synced} -c . | tar -C /srv/shoal -x")
         machine.run("sh", "-c", f"mkdir /srv/packages && cp {PACKAGES}/*.deb /srv/packages")
+        for wheel in wheels.iterdir():
+            machine.run("install", "-D", "-t", WHEELS, str(wheel))
         machine.write("/srv/packages/Packages", index_of(PACKAGES))
         machine.write("/srv/apt.list", "deb [trusted=yes] file:/srv/packages ./\n")
         machine.write("/srv/apt.conf", 'Dir::Etc::sourcelist "/srv/apt.list";\nDir::Etc::sourceparts "/dev/null";\n')

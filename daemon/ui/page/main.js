@@ -1,6 +1,6 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
-import { Refused, objects, openSession, session } from "./api.js";
+import { Refused, get, objects, openSession, session } from "./api.js";
 import { container } from "./container.js";
 import { create } from "./create.js";
 import { el } from "./dom.js";
@@ -18,8 +18,8 @@ const AGAIN_MS = 1500;
 
 const model = new Model();
 const context = { model, readOnly: false };
-const [content, nav, link] = ["content", "nav", "link"].map((id) => document.getElementById(id));
-let [view, due] = [null, false];
+const [content, nav, link, version] = ["content", "nav", "link", "version"].map((id) => document.getElementById(id));
+let [view, due, versionLoaded] = [null, false, false];
 
 function show() {
   const [name, id] = location.hash.replace(/^#\/?/, "").split("/");
@@ -40,6 +40,18 @@ function draw() {
   view?.update(touched);
   link.className = model.lost ? "lost" : "live";
   link.textContent = model.lost ? "The engine does not answer" : context.readOnly ? "Live, read-only" : "Live";
+  if (model.lost) versionLoaded = false; // the daemon may come back as another release
+  else if (!versionLoaded) loadVersion();
+}
+
+async function loadVersion() {
+  versionLoaded = true;
+  try {
+    const { Version, GitCommit } = await get("version");
+    version.textContent = `Shoal ${Version}, commit ${GitCommit || "unknown"}`;
+  } catch {
+    version.textContent = ""; // the header reports a daemon that does not respond
+  }
 }
 
 function later() {

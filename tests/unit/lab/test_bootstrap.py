@@ -1,9 +1,12 @@
-"""What script/bootstrap says where it can't install: a copy of it runs with few programs, and changes nothing here."""
+"""A copy of script/bootstrap runs with few programs, and changes nothing here."""
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
+import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -45,9 +48,44 @@ def test_what_is_missing_is_named(tmp_path: Path, there: dict[str, str], words: 
     (tmp_path / "script").mkdir()
     shutil.copy(ROOT / "script/bootstrap", tmp_path / "script")
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copytree(ROOT / "requirements", tmp_path / "requirements")
     command = [str(programs / "bash"), str(tmp_path / "script/bootstrap")]
     done = subprocess.run(command, env={"PATH": str(programs)}, capture_output=True, text=True, timeout=20)
     assert done.returncode == 1
     assert all(word in done.stderr for word in words), done.stderr
     assert absent not in done.stderr
     assert not (tmp_path / ".venv").exists()
+
+
+FAKE_PYTHON = """#!/bin/sh
+case "$*" in
+    *--require-hashes*) echo install >>installs; cat gate >/dev/null ;;
+esac
+"""
+
+
+def test_a_second_bootstrap_waits_and_finds_the_work_done(tmp_path: Path) -> None:
+    """The first one is held inside pip by a pipe, until the second one has reported that it waits."""
+    for name in ("script", "bin", ".venv/bin"):
+        (tmp_path / name).mkdir(parents=True)
+    shutil.copy(ROOT / "script/bootstrap", tmp_path / "script")
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copytree(ROOT / "requirements", tmp_path / "requirements")
+    for name, text in {
+        ".venv/bin/python": FAKE_PYTHON,
+        "bin/dpkg-query": "#!/bin/sh\necho install ok installed",
+    }.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    os.mkfifo(tmp_path / "gate")
+    environment = {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}", "PYTHON": sys.executable}
+    start = partial(subprocess.Popen, [tmp_path / "script/bootstrap"], env=environment, stderr=subprocess.PIPE)
+    with start() as first:
+        gate = (tmp_path / "gate").open("w")  # returns when the first one is installing
+        with start() as second:
+            with gate:
+                message = second.stderr.readline()
+            second.communicate()
+    assert b"waiting for another bootstrap" in message
+    assert (first.returncode, second.returncode) == (0, 0)
+    assert (tmp_path / "installs").read_text() == "install\n"

@@ -1,0 +1,44 @@
+"""Print the copyright notices of the Python packages in a directory: `python script/notices.py DIRECTORY`.
+
+script/package ships the output as /usr/share/doc/shoal/copyright. A package without a notice is an error.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from importlib.metadata import Distribution, PackagePath, distributions
+
+HEADER = """\
+This package bundles the Python libraries below, in /usr/lib/shoal. Each is followed by the
+license and notice files that its authors distribute with it. They apply to that library only.
+"""
+NOTICE_NAME = re.compile(r"(licen[cs]e|copying|copyright|notice|authors)([-._].*)?", re.IGNORECASE)
+CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".so"}
+
+
+def is_notice(file: PackagePath) -> bool:
+    if file.parts[0].endswith(".dist-info") and file.parts[1] == "licenses":
+        return True
+    return NOTICE_NAME.fullmatch(file.name) is not None and file.suffix not in CODE_SUFFIXES
+
+
+def section(package: Distribution) -> str:
+    files = sorted(filter(is_notice, package.files or ()))
+    if not files:
+        sys.exit(f"notices: {package.name} {package.version} has no license file, so it cannot be bundled")
+    texts = [f"--- {file}\n\n{file.read_binary().decode(errors='replace').rstrip()}\n" for file in files]
+    return "\n".join([f"{'=' * 100}\n{package.name} {package.version}\n{'=' * 100}\n", *texts])
+
+
+def main(directory: str) -> None:
+    packages = sorted(distributions(path=[directory]), key=lambda package: package.name.lower())
+    if not packages:
+        sys.exit(f"notices: no packages in {directory}")
+    sys.stdout.buffer.write("\n".join([HEADER, *map(section, packages)]).encode())
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit("usage: notices.py DIRECTORY")
+    main(sys.argv[1])

@@ -1,0 +1,1 @@
+"""Versions, lock files and packaging."""

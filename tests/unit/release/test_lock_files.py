@@ -1,0 +1,58 @@
+"""The lock files in requirements/ agree with pyproject.toml and with each other."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from lab.paths import ROOT
+
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+RUN = PYPROJECT["project"]["dependencies"]
+DECLARED = {
+    "build": PYPROJECT["build-system"]["requires"],
+    "run": RUN,
+    "test": RUN + PYPROJECT["project"]["optional-dependencies"]["test"],
+    "node": re.findall(r"^node_wheel=(.*)", (ROOT / "script/bootstrap").read_text(), re.MULTILINE),
+}
+
+
+def entries(name):
+    text = (ROOT / f"requirements/{name}.txt").read_text().replace("\\\n", "")
+    return [line for line in text.splitlines() if not line.startswith("#")]
+
+
+def locked(name):
+    return {Requirement(line.partition("--hash")[0].strip()) for line in entries(name)}
+
+
+@pytest.mark.parametrize("name", DECLARED)
+def test_every_entry_is_an_exact_version_with_hashes_and_no_url(name):
+    for line in entries(name):
+        assert re.fullmatch(r"[a-z0-9-]+==[\w.]+( ; [^-/]+)?( +--hash=sha256:[0-9a-f]{64})+", line)
+    assert "://" not in (ROOT / f"requirements/{name}.txt").read_text()
+
+
+@pytest.mark.parametrize("name", DECLARED)
+def test_locked_versions_are_in_the_declared_ranges(name):
+    assert DECLARED[name]
+    for declared in map(Requirement, DECLARED[name]):
+        pins = [each for each in locked(name) if each.name == canonicalize_name(declared.name)]
+        assert pins, f"{declared} is not locked: run script/lock"
+        for pin in pins:
+            assert str(pin.specifier).removeprefix("==") in declared.specifier, f"{declared}: run script/lock"
+
+
+def test_tests_run_with_the_versions_that_users_get():
+    assert {(each.name, each.specifier) for each in locked("run")} <= {
+        (each.name, each.specifier) for each in locked("test")
+    }
+
+
+def test_bundled_libraries_do_not_depend_on_the_python_version():
+    """`script/package --python` builds for another Python, but pip evaluates markers for the one that runs it."""
+    assert not [each for each in locked("run") if re.search(r"python_(full_)?version", str(each.marker))]
