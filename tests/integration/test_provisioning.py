@@ -55,19 +55,17 @@ def index_of(packages: Path) -> str:
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """As Vagrant leaves it: the repository is in /srv/shoal, without what git ignores."""
-    wheels = tmp_path_factory.mktemp("wheels")
+    disk = tmp_path_factory.mktemp("machine") / "disk"
     locks = ["-r", "requirements/build.txt", "-r", "requirements/run.txt"]
     download = [sys.executable, "-m", "pip", "download", "-q", "--only-binary=:all:", "--python-version=3.11"]
-    subprocess.run([*download, *locks, "-d", wheels], cwd=ROOT, check=True)
-    machine = Machine(tmp_path_factory.mktemp("machine") / "disk")
+    subprocess.run([*download, *locks, "-d", f"{disk}/up{WHEELS}"], cwd=ROOT, check=True)
+    machine = Machine(disk)
     try:
         machine.power_on()
         machine.run("rm", "-f", "/usr/local/bin/docker", "/usr/bin/docker")  # it has to bring its own
         synced = " ".join(f"--exclude='{name}'" for name in NOT_SYNCED)
         machine.run("sh", "-c", f"mkdir -p /srv/shoal && tar -C {ROOT} {synced} -c . | tar -C /srv/shoal -x")
         machine.run("sh", "-c", f"mkdir /srv/packages && cp {PACKAGES}/*.deb /srv/packages")
-        for wheel in wheels.iterdir():
-            machine.run("install", "-D", "-t", WHEELS, str(wheel))
         machine.write("/srv/packages/Packages", index_of(PACKAGES))
         machine.write("/srv/apt.list", "deb [trusted=yes] file:/srv/packages ./\n")
         machine.write("/srv/apt.conf", 'Dir::Etc::sourcelist "/srv/apt.list";\nDir::Etc::sourceparts "/dev/null";\n')

@@ -59,7 +59,7 @@ def test_what_is_missing_is_named(tmp_path: Path, there: dict[str, str], words: 
 
 FAKE_PYTHON = """#!/bin/sh
 case "$*" in
-    *--require-hashes*) echo install >>installs; cat gate >/dev/null ;;
+    *--require-hashes*) echo install >>installs; [ "$(wc -l <installs)" != 1 ] || cat gate ;;
 esac
 """
 
