@@ -119,7 +119,7 @@ class LeaderLink:
                 return True
             except errors.ShoalError:
                 return False
-        request = ForwardRequest(method=type(operation).__name__, arguments=msgspec.msgpack.encode(operation))
+        request = _request(operation)
         for addr in addrs:
             way = Exchanges(self._channels(addr), CONTROL_CALL)
             try:
@@ -157,7 +157,7 @@ class LeaderLink:
         await self._closing.close()
 
     async def _forward(self, addr: str, operation: ops.Operation) -> Any:
-        request = ForwardRequest(method=type(operation).__name__, arguments=msgspec.msgpack.encode(operation))
+        request = _request(operation)
         response = await self._way_to(addr).call(request, timeout=FORWARD_TIMEOUT_S)
         return msgspec.msgpack.decode(response.result, type=ops.OPERATIONS[type(operation)])
 
@@ -171,6 +171,10 @@ class LeaderLink:
         old, self._way = self._way, None
         if old is not None:
             self._closing.spawn(old[1].close(FORWARD_TIMEOUT_S), name="close")
+
+
+def _request(operation: ops.Operation) -> ForwardRequest:
+    return ForwardRequest(method=ops.WIRE_NAMES[type(operation)], arguments=msgspec.msgpack.encode(operation))
 
 
 def _nothing_done(error: errors.Unavailable) -> bool:

@@ -148,30 +148,33 @@ Members = dict[str, MemberState]
 Uses = dict[str, NodeUse]
 """By node id."""
 
-OPERATIONS: Final[dict[type[Operation], Any]] = {
-    CreateService: str,
-    UpdateService: None,
-    RemoveService: None,
-    CreateNetwork: str,
-    RemoveNetwork: None,
-    CreatePayload: str,
-    UpdatePayload: None,
-    RemovePayload: None,
-    UpdateNode: None,
-    RemoveNode: None,
-    UpdateCluster: None,
-    RegisterNode: None,
-    JoinMember: RaftJoinResponse,
-    LeaveMember: None,
-    MoveMember: None,
-    RotateRoot: None,
-    GetMembers: Members,
-    GetUses: Uses,
-    Summon: None,
+_TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
+    "CreateService": (CreateService, str),
+    "UpdateService": (UpdateService, None),
+    "RemoveService": (RemoveService, None),
+    "CreateNetwork": (CreateNetwork, str),
+    "RemoveNetwork": (RemoveNetwork, None),
+    "CreatePayload": (CreatePayload, str),
+    "UpdatePayload": (UpdatePayload, None),
+    "RemovePayload": (RemovePayload, None),
+    "UpdateNode": (UpdateNode, None),
+    "RemoveNode": (RemoveNode, None),
+    "UpdateCluster": (UpdateCluster, None),
+    "RegisterNode": (RegisterNode, None),
+    "JoinMember": (JoinMember, RaftJoinResponse),
+    "LeaveMember": (LeaveMember, None),
+    "MoveMember": (MoveMember, None),
+    "RotateRoot": (RotateRoot, None),
+    "GetMembers": (GetMembers, Members),
+    "GetUses": (GetUses, Uses),
+    "Summon": (Summon, None),
 }
-"""Each operation and the type of its answer."""
+"""By wire name: each operation and the type of its response. Managers of other releases use these names, so a name
+stays when its class is renamed."""
 
-BY_NAME: Final = {kind.__name__: kind for kind in OPERATIONS}
+OPERATIONS: Final = dict(_TABLE.values())
+BY_NAME: Final = {name: kind for name, (kind, _) in _TABLE.items()}
+WIRE_NAMES: Final = {kind: name for name, kind in BY_NAME.items()}
 
 Execute = Callable[[Any], Awaitable[Any]]
 Handlers = dict[type[Operation], Execute]

@@ -6,21 +6,23 @@ import grpc
 
 from api import errors
 
-_STATUS: dict[type[errors.ShoalError], grpc.StatusCode] = {
-    errors.NotFound: grpc.StatusCode.NOT_FOUND,
-    errors.InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
-    errors.Conflict: grpc.StatusCode.ALREADY_EXISTS,
-    errors.NotModified: grpc.StatusCode.ALREADY_EXISTS,
-    errors.Forbidden: grpc.StatusCode.PERMISSION_DENIED,
-    errors.Unauthorized: grpc.StatusCode.UNAUTHENTICATED,
-    errors.Unavailable: grpc.StatusCode.UNAVAILABLE,
-    errors.Upstream: grpc.StatusCode.UNKNOWN,
-    errors.NotInSwarm: grpc.StatusCode.FAILED_PRECONDITION,
-    errors.OutOfSequence: grpc.StatusCode.ABORTED,
-    errors.NotSupported: grpc.StatusCode.UNIMPLEMENTED,
-    errors.Cancelled: grpc.StatusCode.CANCELLED,
-    errors.Internal: grpc.StatusCode.INTERNAL,
+_WIRE: dict[type[errors.ShoalError], tuple[str, grpc.StatusCode]] = {
+    errors.NotFound: ("NotFound", grpc.StatusCode.NOT_FOUND),
+    errors.InvalidArgument: ("InvalidArgument", grpc.StatusCode.INVALID_ARGUMENT),
+    errors.Conflict: ("Conflict", grpc.StatusCode.ALREADY_EXISTS),
+    errors.NotModified: ("NotModified", grpc.StatusCode.ALREADY_EXISTS),
+    errors.Forbidden: ("Forbidden", grpc.StatusCode.PERMISSION_DENIED),
+    errors.Unauthorized: ("Unauthorized", grpc.StatusCode.UNAUTHENTICATED),
+    errors.Unavailable: ("Unavailable", grpc.StatusCode.UNAVAILABLE),
+    errors.Upstream: ("Upstream", grpc.StatusCode.UNKNOWN),
+    errors.NotInSwarm: ("NotInSwarm", grpc.StatusCode.FAILED_PRECONDITION),
+    errors.OutOfSequence: ("OutOfSequence", grpc.StatusCode.ABORTED),
+    errors.NotSupported: ("NotSupported", grpc.StatusCode.UNIMPLEMENTED),
+    errors.Cancelled: ("Cancelled", grpc.StatusCode.CANCELLED),
+    errors.Internal: ("Internal", grpc.StatusCode.INTERNAL),
 }
+"""The wire name and status of each kind. Nodes of other releases use these names, so a name stays when its class is
+renamed."""
 
 
 class Silent(errors.Unavailable):
@@ -28,13 +30,14 @@ class Silent(errors.Unavailable):
     silent, the error is a plain `Unavailable`."""
 
 
-_KINDS = {kind.__name__: kind for kind in errors.KINDS}
+_KINDS = {name: kind for kind, (name, _) in _WIRE.items()}
 
 
 def to_status(error: errors.ShoalError) -> tuple[grpc.StatusCode, str]:
     """The status and details a server answers with."""
     kind = next(kind for kind in errors.KINDS if isinstance(error, kind))
-    return _STATUS[kind], f"{kind.__name__}: {error.message}"
+    name, status = _WIRE[kind]
+    return status, f"{name}: {error.message}"
 
 
 def from_rpc(error: grpc.aio.AioRpcError) -> errors.ShoalError:

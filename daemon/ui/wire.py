@@ -18,21 +18,21 @@ READ_BYTES = 64 * 1024
 _LENGTH = struct.Struct(">I")
 
 
-class Key(msgspec.Struct, tag=True):
+class Key(msgspec.Struct, tag="Key"):
     """Open a session. The answer's body is the session's secret."""
 
     key: str
 
 
-class About(msgspec.Struct, tag=True):
+class About(msgspec.Struct, tag="About"):
     """What the page needs to know of its session."""
 
 
-class Feed(msgspec.Struct, tag=True):
+class Feed(msgspec.Struct, tag="Feed"):
     """See `feed.py`."""
 
 
-class Call(msgspec.Struct, tag=True):
+class Call(msgspec.Struct, tag="Call"):
     """A request to the daemon's API."""
 
     method: str
@@ -43,13 +43,13 @@ class Call(msgspec.Struct, tag=True):
     body: bytes
 
 
-class ReadStack(msgspec.Struct, tag=True):
+class ReadStack(msgspec.Struct, tag="ReadStack"):
     """The compose file of a stack."""
 
     name: str
 
 
-class ChangeStack(msgspec.Struct, tag=True):
+class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     """`verb`: plan, deploy or remove."""
 
     name: str
@@ -57,7 +57,7 @@ class ChangeStack(msgspec.Struct, tag=True):
     file: str
 
 
-class Terminal(msgspec.Struct, tag=True):
+class Terminal(msgspec.Struct, tag="Terminal"):
     """`place`: `containers/ID` or `tasks/ID`; `size`: as `100x24`, or empty."""
 
     place: str

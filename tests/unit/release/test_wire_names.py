@@ -1,0 +1,82 @@
+"""Names on the wire and on disk do not change (docs/extending.md, Pinned names)."""
+
+from __future__ import annotations
+
+import ast
+import re
+import tomllib
+from importlib import import_module
+
+import pytest
+
+from api import errors
+from api.rpc import faults
+from api.types.base import Record
+from api.types.dataplane import OverlayChange
+from api.types.objects import Signer
+from base import unprivileged
+from daemon import stackcli
+from daemon.commands import COMMANDS
+from manager import forward, operations
+from tests.wirenames import pins, source
+from worker.engine.networks.overlay.relay import relays
+from worker.engine.runtime import zygote_link
+
+NOT_ENCODED = {Record, operations.Operation, OverlayChange, Signer}
+"""Records that are never sent or stored themselves."""
+
+
+@pytest.fixture(scope="module")
+def difference():
+    return pins.difference(pins.read())
+
+
+def test_no_pinned_name_is_changed_or_removed(difference):
+    assert not difference.missing, "\n".join(["other releases or users depend on these:", *difference.missing])
+
+
+def test_new_names_are_recorded(difference):
+    assert not difference.added, "\n".join(["run `.venv/bin/python -m tests.wirenames` for:", *difference.added])
+
+
+def test_every_record_belongs_to_a_listed_format(difference):
+    records = {each for each in pins.structs() if issubclass(each, Record)}
+    assert records - difference.classes == NOT_ENCODED, "list the format in tests/wirenames/formats.py"
+
+
+def test_no_tag_is_derived_from_a_class_name():
+    keywords = (node for module in source.trees() for node in source.nodes(module) if isinstance(node, ast.keyword))
+    assert not [each for each in keywords if each.arg == "tag" and getattr(each.value, "value", None) is True]
+
+
+def test_wire_names_do_not_follow_class_names():
+    names = {kind: kind.__name__ for kind in (operations.RotateRoot, errors.NotFound)}
+    try:
+        for kind in names:
+            kind.__name__ = "Renamed"
+        assert forward._request(operations.RotateRoot()).method == "RotateRoot"
+        assert faults.to_status(errors.NotFound("no such node"))[1] == "NotFound: no such node"
+    finally:
+        for kind, name in names.items():
+            kind.__name__ = name
+
+
+def test_modules_named_in_strings_exist():
+    pattern = re.compile(rf"({'|'.join(source.PACKAGES)})(\.[a-z_]+)+")
+    named = {each for each in source.literals() if pattern.fullmatch(each)} - set(source.file_names(()))
+    assert len(named) >= 5
+    assert not {each for each in named if not each.endswith((".json", ".log"))} - set(source.trees())
+
+
+def test_commands_and_the_entry_point_exist():
+    entry_point = tomllib.loads((source.ROOT / "pyproject.toml").read_text())["project"]["scripts"]["shoald"]
+    assert entry_point == "daemon.main:main", "installed `shoald` scripts import this"
+    for target in (entry_point, *(f"daemon.commands.{command.place}" for command in COMMANDS.values())):
+        module, _, function = target.partition(":")
+        assert callable(getattr(import_module(module), function))
+
+
+def test_programs_named_by_path_exist():
+    for path in (unprivileged.PROGRAM, stackcli.BECOME, relays.PROGRAM, zygote_link.SCRIPT):
+        assert path.is_file()
+    assert relays.version(), "it reads the relay's files by name"

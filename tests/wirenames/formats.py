@@ -1,0 +1,181 @@
+"""What is sent to other processes or stored: the list of formats. Add a new file format or engine table here.
+
+RPC methods, operations of the leader and tables of the swarm's store are found by themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from api import errors
+from api.rpc import faults
+from api.rpc.methods import Method
+from api.types.dataplane import Overlay, OverlayService
+from api.types.objects import TaskState
+from base.disk import NO_ROOM
+from ca import certificates, tls, vault
+from daemon.commands import COMMANDS, backup
+from daemon.commands.diagnosis.findings import Finding
+from daemon.swarm import state
+from daemon.ui import wire as ui
+from manager import forward, operations, raftkeys
+from manager.store import memory, tables
+from manager.store.transitions import Component
+from raft.core.membership import Membership
+from raft.storage import mark, sqlite
+from tests.wirenames import source
+from worker.agent import storage as agent
+from worker.engine.builder.steps import cachemounts
+from worker.engine.containers import model as containers
+from worker.engine.containers.life.execfiles import ExecRecord
+from worker.engine.database import copies, file, late, recovery
+from worker.engine.images import model as images
+from worker.engine.logs import jsonfile
+from worker.engine.logs.entries import LogLine
+from worker.engine.logs.reader import Cursor
+from worker.engine.networks import model as networks
+from worker.engine.networks.names import lookup
+from worker.engine.networks.overlay import esp
+from worker.engine.networks.overlay.relay import channel, program, relays
+from worker.engine.networks.overlay.relay.table import Entry
+from worker.engine.plugins import model as plugins
+from worker.engine.runtime import frames, monitor, process, zygote_link
+from worker.engine.syscalls import mountns
+from worker.engine.volumes import model as volumes
+
+ENGINE_TABLES = {
+    containers.TABLE: containers.ContainerRecord,
+    images.IMAGES: images.ImageRecord,
+    images.LAYERS: images.LayerRecord,
+    images.REFERENCES: images.ReferenceRecord,
+    images.HOLDS: images.HoldRecord,
+    networks.NETWORKS: networks.NetworkRecord,
+    networks.SANDBOXES: networks.SandboxRecord,
+    networks.OVERLAYS: Overlay,
+    networks.OVERLAY_SERVICES: OverlayService,
+    plugins.TABLE: plugins.PluginRecord,
+    volumes.TABLE: volumes.VolumeRecord,
+    agent._TASKS: agent.AssignedTask,
+    agent._MANAGERS: agent._Managers,
+}
+FILES_AND_MESSAGES = {
+    "backup": backup.Backup,
+    "build cache mount": cachemounts.About,
+    "dns query": lookup.Asked,
+    "dns response": lookup.Found,
+    "doctor output": Finding,
+    "esp keys": esp._File,
+    "exec record": ExecRecord,
+    "log cursor": Cursor,
+    "log line": LogLine,
+    "node state": state.NodeState,
+    "raft key file": raftkeys._File,
+    "raft keys": raftkeys._Key,
+    "raft membership": Membership,
+    "raft snapshot": sqlite.Snapshot,
+    "raft state": sqlite._State,
+    "record copies mark": copies.Mark,
+    "record copy": copies._File,
+    "records not written": late._File,
+    "records recovery": recovery.Recovery,
+    "relay entry": Entry,
+    "store component": Component,
+    "store snapshot": memory.Snapshot,
+    "store transaction": memory.Transaction,
+    "ui request": ui.Asked,
+    "ui response": ui.Head,
+    "vault": vault._File,
+}
+CONSTANTS = {
+    "backup magic": backup.MAGIC,
+    "certificate roles": (certificates.ROLES, certificates.ROLE_PREFIX, certificates.JOIN_PREFIX),
+    "certificate names": (certificates.RENEW_UNIT, tls.MANAGER_NAME),
+    "engine database own record": (file._OWN, file._SEQUENCE),
+    "errors after which a forwarded operation is retried": forward._NOTHING_DONE,
+    "full disk in task errors": NO_ROOM,
+    "ingress sandbox": networks.GATE,
+    "monitor command line": zygote_link.SCRIPT.name,  # a new daemon recognizes old monitors by it
+    "monitor frame header": (frames.HEADER.format, frames.SIZE.format),
+    "monitor pid files": mountns.MONITORS,
+    "raft key wrapping": (raftkeys.PLAIN, raftkeys.LOCKED),
+    "raft mark": (mark.SUFFIX, mark._FIELDS.format),
+    "raft snapshot record": sqlite.SNAPSHOT,
+    "recovery file": recovery._SHEET,
+    "recovery reasons": (recovery.DAMAGED, recovery.MISSING, recovery.EMPTY, recovery.OLDER),
+    "vault magic": (vault.MARK, vault.PREFIX),
+}
+FRAMES = {
+    "stdin": frames.STDIN,
+    "stdout": frames.STDOUT,
+    "stderr": frames.STDERR,
+    "attach": frames.ATTACH,
+    "control": frames.CONTROL,
+    "close stdin": frames.CLOSE_STDIN,
+    "detach": frames.DETACH,
+    "resize": frames.RESIZE,
+    "start": frames.START,
+    "ready": frames.READY,
+    "failed": frames.FAILED,
+    "ended": frames.ENDED,
+    "started": frames.STARTED,
+    "exit": frames.EXIT,
+    "listening": frames.LISTENING,
+}
+DICT_PROTOCOLS = {
+    "monitor": (monitor, jsonfile),
+    "monitor client": (process,),
+    "relay": (program, channel),
+    "relay client": (relays,),
+}
+TEXTS = (
+    # One node looks for these in messages that another node, of any release, wrote.
+    " was removed from the swarm",
+    "No such image",
+    "non-zero exit",
+    "out of memory",
+    "unhealthy",
+    "waiting for service ",
+    # The command line of monitors, and the files that they write.
+    "zygote.py",
+    "monitor.pid",
+    "monitor.err",
+)
+FOREIGN_FILES = ("daemon.commands.dockerimport", "daemon.commands.diagnosis", "daemon.version")
+"""Modules that only look at files of the kernel and of other programs."""
+
+
+def rpc_methods() -> list[Method[Any, Any]]:
+    return [value for module in source.modules() for value in vars(module).values() if isinstance(value, Method)]
+
+
+def roots() -> dict[str, Any]:
+    """The type of everything that is encoded, by a name that does not depend on Python names."""
+    found: dict[str, Any] = dict(FILES_AND_MESSAGES)
+    for method in rpc_methods():
+        found[f"rpc {method.path} {method.shape.value} request"] = method._request.type
+        found[f"rpc {method.path} {method.shape.value} response"] = method._response.type
+    for name, kind in operations.BY_NAME.items():
+        found[f"operation {name} request"] = kind
+        found[f"operation {name} response"] = operations.OPERATIONS[kind]
+    found |= {f"store table {name} of level {table.level}": table.kind for name, table in tables.TABLES.items()}
+    return found | {f"engine table {name}": kind for name, kind in ENGINE_TABLES.items()}
+
+
+def names() -> Iterator[str]:
+    """Lines for everything that is not a type."""
+    for kind in errors.KINDS:
+        status, details = faults.to_status(kind("message"))
+        yield f"error {details}: {status.name}"
+    for schema in (sqlite._SCHEMA, file._CREATE):
+        yield from (f"sql {' '.join(statement.split())}" for statement in schema.split(";") if statement.strip())
+    for protocol, modules in DICT_PROTOCOLS.items():
+        yield from (f"key of {protocol}: {key}" for module in modules for key in source.json_keys(module))
+    yield from (f"task state {each.value}: {each.label}" for each in TaskState)
+    yield from (f"constant {name}: {value!r}" for name, value in CONSTANTS.items())
+    yield from (f"monitor frame {name}: {number}" for name, number in FRAMES.items())
+    yield from (f"text {text!r}" for text in TEXTS if text in source.literals())
+    yield from (f"command {name}" for name in COMMANDS)
+    yield from (f"file {name}" for name in source.file_names(FOREIGN_FILES))
+    yield from (f"name {name}" for name in source.own_names())
+    yield from (f"route {route}" for route in source.routes())
