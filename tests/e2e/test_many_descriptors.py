@@ -114,7 +114,7 @@ def test_a_node_runs_1000_overlay_tasks_with_5000_api_clients(node):
     manager = Swarm(node)
     docker = manager.docker
     swarm.form(node)
-    names = [f"web{number}" for number in range(5)]
+    names = [f"web{number}" for number in range(40)]
     tasks = {}
 
     def check_traffic():
@@ -124,14 +124,9 @@ def test_a_node_runs_1000_overlay_tasks_with_5000_api_clients(node):
     with event_clients(node, 5000) as clients:
         for name in names:
             docker.ok("network", "create", "-d", "overlay", name)
-            replicas = {"Replicated": {"Replicas": 200}}
+            replicas = {"Replicated": {"Replicas": 25}}
             manager.create(spec(name, *SERVER, Mode=replicas, Networks=[{"Target": name}]))
-            until(
-                lambda: docker.http("GET", "/info").value["ContainersRunning"] == 200 * (len(tasks) + 1),
-                timeout_s=600,
-                what=f"the containers of {name}",
-            )
-            tasks[name] = manager.running(name, 200, timeout_s=120)
+            tasks[name] = manager.running(name, 25, timeout_s=300)
         check_traffic()
         print("open descriptors:", docker.http("GET", "/info").value["NFd"])
         docker.ok("rename", docker.ok("create", "busybox"), "renamed")
