@@ -22,6 +22,7 @@ from api.server.routers import (
     network,
     node,
     page,
+    paths,
     payload,
     picture,
     plugin,
@@ -53,6 +54,7 @@ from daemon.swarm.visitors import Visitors
 from daemon.system import System
 from daemon.ui.own import OwnPage
 from worker.engine.builder.importing import Importer
+from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins
 
 log = logging.getLogger(__name__)
@@ -99,6 +101,7 @@ class Daemon:
             *buildkit.routes(self._engine.buildkit),
             *disk.routes(self._engine.usage),
             *network.routes(Networks(self._engine.networks, self._swarm, self._engine.events), self._engine.containers),
+            *paths.routes(pathcalls.stalled),
             *recovery.routes(Lost(config.data_root, self._engine)),
             *debug.routes(Debug(self._engine.networks, self._swarm)),
             *volume.routes(self._engine.volumes),

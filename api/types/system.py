@@ -186,3 +186,11 @@ class VersionInfo(Api):
 class AuthAnswer(Api):
     status: str
     identity_token: str = ""
+
+
+class StalledPath(Api):
+    """A volume or a source of a bind mount whose file system is not responding."""
+
+    path: str
+    seconds: int
+    """How long the oldest call has been waiting."""

@@ -13,9 +13,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, Unavailable
-from api.types.system import SwarmInfo, SystemInfo
+from api.types.system import StalledPath, SwarmInfo, SystemInfo
 from daemon import config as daemon_config
-from daemon.commands.diagnosis import firewall, host, hostfacts, kernel, losses, swarm, swarmfacts
+from daemon.commands.diagnosis import firewall, host, hostfacts, kernel, losses, paths, swarm, swarmfacts
 from daemon.commands.diagnosis.findings import Finding, as_json, as_text, fault, ok, warning, wrong
 from daemon.commands.diagnosis.hostfacts import PortWanted
 from daemon.config import DEFAULT_CONFIG_FILE, Config
@@ -86,6 +86,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
         asking = group.create_task(swarmfacts.read(asked, about)) if about is not None else None
     lost = await swarmfacts.losses(asked) if about is not None else None
+    stalled = await _stalled_paths(asked) if about is not None else []
     in_kernel = hostfacts.read_kernel()
     gates = await asyncio.to_thread(hostfacts.read_gates, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
@@ -93,10 +94,17 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *findings,
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(losses.judge(lost) if lost is not None else ()),
+        *paths.judge(stalled),
         *host.judge(looking.result(), running=about is not None),
         *firewall.judge(gates, running=about is not None, wanted=reached),
         *(swarm.judge(asking.result()) if asking is not None else ()),
     ]
+
+
+async def _stalled_paths(asked: swarmfacts.Asked) -> list[StalledPath]:
+    with suppress(Unavailable):  # a daemon before 0.2.0
+        return await asked.get("/debug/stalled-paths", list[StalledPath])
+    return []
 
 
 def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:

@@ -17,6 +17,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from functools import partial
 from typing import Protocol
 
 from msgspec import UNSET
@@ -43,6 +44,7 @@ from base.supervise import to_its_end
 from worker.engine.containers.root.handed import HandedFile
 from worker.engine.containers.seen.stats import read_spent
 from worker.engine.containers.standins import of_dockerd
+from worker.engine.files import pathcalls
 from worker.engine.parts import Volumes
 from worker.exec.body import TASK_ID_LABEL, create_body, named_volumes, places
 from worker.exec.images import ImageApi, TaskImages
@@ -310,7 +312,8 @@ async def _require_bind_sources(task: Task) -> None:
         made = mount.bind_options is not None and mount.bind_options.create_mountpoint
         if mount.type != "bind" or made or not mount.source.startswith("/") or of_dockerd(mount.source):
             continue  # the engine refuses malformed paths, and knows what stands in for dockerd's own paths
-        if not await asyncio.to_thread(os.path.lexists, mount.source):
+        await pathcalls.probe(mount.source)  # a disconnected file system would look like a missing path
+        if not await pathcalls.run(mount.source, partial(os.path.lexists, mount.source)):
             raise InvalidArgument(
                 f'invalid mount config for type "bind": bind source path does not exist: {mount.source} '
                 f"(on {socket.gethostname()})"

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import InvalidArgument
+from worker.engine.files import pathcalls
 
 SOCKETS: Final = ("/var/run/docker.sock", "/run/docker.sock")
 DATA: Final = "/var/lib/docker"
@@ -37,7 +38,7 @@ class StandIns:
     async def of(self, source: str) -> Path | None:
         """What to mount for the source of a bind; None for a source that means itself. Raises InvalidArgument."""
         source = os.path.normpath(source)
-        if not of_dockerd(source) or not await asyncio.to_thread(self.known, source):
+        if not of_dockerd(source) or not await pathcalls.run(source, lambda: self.known(source)):
             return None
         if source in self._directories:
             return self._directories[source]

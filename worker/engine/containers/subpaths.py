@@ -13,12 +13,14 @@ import os
 import posixpath
 import stat
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from pathlib import Path
 
 from api.errors import InvalidArgument, NotFound
 from base.ids import hex_id
 from base.offload import Pool
 from base.supervise import to_its_end
+from worker.engine.files import pathcalls
 from worker.engine.files.openat2 import open_beneath
 from worker.engine.remap import Remap
 from worker.engine.syscalls import mounts
@@ -44,7 +46,7 @@ class Subpaths:
             return
         place = self._places / hex_id()
         try:
-            await to_its_end(self._disk.run(_mount, whole, subpath, place))
+            await pathcalls.run(whole, partial(_mount, whole, subpath, place), undo=lambda _: _take_away(place))
             yield place
         finally:
             await to_its_end(self._disk.run(_take_away, place))

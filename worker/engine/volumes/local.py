@@ -165,5 +165,6 @@ def _address(name: str) -> str:
 
 
 def _is_mounted(target: Path) -> bool:
-    """Whether exactly this path is a mount point."""
-    return target.resolve() in mounts.mount_points()
+    """Whether exactly this path is a mount point. It does not touch a file system mounted there, which may hang."""
+    points = mounts.mount_points()
+    return target.parent.resolve() / target.name in points or (target.is_symlink() and target.resolve() in points)

@@ -12,11 +12,12 @@ import contextlib
 import logging
 import re
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
 from base import faultpoint
 from base.clock import NS, Clock, SystemClock, rfc3339nano
@@ -24,6 +25,7 @@ from base.ids import hex_id
 from base.locks import KeyedLocks
 from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
+from worker.engine.files import pathcalls
 from worker.engine.files.sizes import tree_bytes
 from worker.engine.parts import FILLING, Events, VolumeView
 from worker.engine.pluginclient.finder import Finder
@@ -31,7 +33,7 @@ from worker.engine.pluginclient.protocol import Refused
 from worker.engine.volumes.filters import matcher
 from worker.engine.volumes.local import LocalDirectories
 from worker.engine.volumes.model import TABLE, VolumeRecord
-from worker.engine.volumes.options import LOCAL, check_name, check_options, mount_plan
+from worker.engine.volumes.options import LOCAL, MountPlan, check_name, check_options, mount_plan
 from worker.engine.volumes.plugins import VolumeDriver
 from worker.engine.volumes.pruning import VolumePruning, plain
 from worker.engine.volumes.views import add_known, foreign
@@ -59,8 +61,8 @@ class VolumeStore:
         self._events = events
         self._clock = clock or SystemClock()
         self._pool = Pool("volumes", 2)
-        self._measuring = Pool("volume-sizes", 2)
-        """Separate threads: measuring a large volume must not delay mounts."""
+        """For the data root's own directories. Calls on a volume's content go through `pathcalls`."""
+        self._measuring = asyncio.Semaphore(2)
         self._pruning = False
         self._volumes: dict[str, VolumeRecord] = {}
         self._mounted: dict[str, set[str]] = {}
@@ -93,7 +95,6 @@ class VolumeStore:
     async def close(self) -> None:
         """Leaves mounts as they are: containers run on."""
         await asyncio.to_thread(self._pool.close)
-        await asyncio.to_thread(self._measuring.close)
 
     # --- for containers ---------------------------------------------------------------------------------------
 
@@ -208,8 +209,19 @@ class VolumeStore:
         plan = mount_plan(record.options)
         if plan is None:
             return record
-        await self._pool.run(self._local.mount, record.name, plan)
+        await self._mount_local(record.name, plan)
         return await self._save(replace(record, mounted=mounted))
+
+    async def _mount_local(self, name: str, plan: MountPlan) -> None:
+        """A mount that succeeds after its deadline stays until the volume is unmounted or removed."""
+        await pathcalls.run(self._mount_label(name), partial(self._local.mount, name, plan))
+
+    async def _unmount_local(self, name: str) -> None:
+        await pathcalls.run(self._local.data(name), partial(self._local.unmount, name), cleanup=True)
+
+    def _mount_label(self, name: str) -> str:
+        """Names a mount that is in progress in messages: the device is what fails to respond."""
+        return f"{self._volumes[name].options.get('device', '')} (volume {name})"
 
     async def _start_use_by_plugin(self, record: VolumeRecord, holder: str, mounted: tuple[str, ...]) -> VolumeRecord:
         """Write the user down before the call to the plugin. After a crash, the next daemon unmounts volumes of
@@ -219,7 +231,7 @@ class VolumeStore:
         try:
             path = await plugin.mount(record.name, holder)
             try:
-                await self._pool.run(_check_within, path, plugin)
+                await pathcalls.run(path, partial(_check_within, path, plugin))
                 return (
                     begun if begun.mountpoint == str(path) else await self._save(replace(begun, mountpoint=str(path)))
                 )
@@ -248,7 +260,7 @@ class VolumeStore:
                     await self._save(replace(record, mounted=tuple(sorted(users))))
             elif mount_plan(record.options) is not None:
                 if not users:
-                    await self._pool.run(self._local.unmount, name)
+                    await self._unmount_local(name)
                 await self._save(replace(record, mounted=tuple(sorted(users))))
         if was_user:
             self._tell("unmount", record, holder, {})
@@ -389,7 +401,9 @@ class VolumeStore:
     async def _remove_local(self, name: str) -> None:
         """First the data, then the record: a crash in between leaves both, and a later crash leaves nothing like a
         volume."""
-        await self._pool.run(self._local.unmount, name)
+        if pathcalls.in_progress(self._mount_label(name)):  # the removal would delete the files of a late mount
+            raise Conflict(f"remove {name}: a mount of the volume is still in progress")
+        await self._unmount_local(name)
         doomed = await self._pool.run(self._local.set_aside, name)
         faultpoint.reach("volume.aside")
         try:
@@ -397,7 +411,7 @@ class VolumeStore:
         except BaseException:
             await self._pool.run(self._local.put_back, name, doomed)
             raise
-        await self._pool.run(self._local.erase, doomed)
+        await pathcalls.run_long([doomed], partial(self._local.erase, doomed))
 
     async def _forget(self, name: str) -> None:
         await self._records.write(Delete(TABLE, name))
@@ -441,7 +455,7 @@ class VolumeStore:
             except (Conflict, NotFound):
                 continue  # used or removed meanwhile
             gone.append(record.name)
-            freed += size
+            freed += max(size, 0)
         self._events.publish("volume", "prune", "", {"reclaimed": str(freed)})
         return VolumePruneReport(volumes_deleted=gone, space_reclaimed=freed)
 
@@ -455,7 +469,12 @@ class VolumeStore:
         return volumes
 
     async def _size(self, record: VolumeRecord) -> int:
-        return await self._measuring.run(tree_bytes, [self._local.data(record.name)])
+        data = self._local.data(record.name)
+        async with self._measuring:
+            try:
+                return await pathcalls.run_long([data], partial(tree_bytes, [data]))
+            except Unavailable:
+                return -1  # the API's value for an unknown size
 
     def _get(self, name: str) -> VolumeRecord:
         record = self._volumes.get(name)

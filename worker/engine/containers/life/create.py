@@ -34,7 +34,7 @@ from worker.engine.containers.asked.security import unlabelled
 from worker.engine.containers.kit import Kit
 from worker.engine.containers.life.joining import network_request
 from worker.engine.containers.life.plan import resources, tmpfs_options
-from worker.engine.containers.life.start import check_source
+from worker.engine.containers.life.sources import check_exists
 from worker.engine.containers.model import ContainerRecord, MountRecord
 from worker.engine.containers.root.layered import check_directories
 from worker.engine.containers.root.rootfs import Rootfs
@@ -107,7 +107,7 @@ class Creator:
         check_removal(host)
         for mount in mounts.typed(host):
             if mount.must_exist and await kit.stand_ins.of(mount.source) is None:
-                await kit.disk.run(check_source, mount)
+                await check_exists(mount)
         host, warnings = normalise(host, os.sched_getaffinity(0), memory_nodes(), kit.defaults)
         host.cgroupns_mode = host.cgroupns_mode or ("private" if kit.host.cgroup_version == 2 else "host")
         if kit.remap.home is not None and host.userns_mode != "host":

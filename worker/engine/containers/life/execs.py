@@ -28,11 +28,14 @@ from worker.engine.containers.life.start import exit_code_of
 from worker.engine.containers.root.inroot import read_text
 from worker.engine.containers.states import Status, not_running
 from worker.engine.containers.store import Container
+from worker.engine.files import pathcalls
 from worker.engine.parts import STDOUT, Process, ProcessIO, Stream
 from worker.engine.runtime import apparmor, capabilities, users
 from worker.engine.runtime.spec import ProcessSettings, Rlimit, process
 
 log = logging.getLogger(__name__)
+
+_USER_FILE_MOUNTS = ("/etc", "/etc/passwd", "/etc/group")
 
 LOST_CODE = 255
 """Told as exit code if the true exit code is lost."""
@@ -265,8 +268,12 @@ class Execs:
         """The user by the files of the running container. Raises InvalidArgument."""
         # Through the process: the overlay may be mounted in the namespace of an earlier daemon only.
         root = Path(f"/proc/{container.record.pid}/root")
-        passwd = await self._kit.disk.run(read_text, root, "/etc/passwd")
-        group = await self._kit.disk.run(read_text, root, "/etc/group")
+
+        def read() -> tuple[str, str]:
+            return read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
+
+        over_etc = [mount.source for mount in container.record.mounts if mount.destination in _USER_FILE_MOUNTS]
+        passwd, group = await (pathcalls.run(over_etc[0], read) if over_etc else self._kit.disk.run(read))
         return users.resolve(user, passwd, group, container.record.host_config.group_add or [])
 
     async def _settings(self, item: Exec) -> ProcessSettings:

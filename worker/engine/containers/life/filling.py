@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+from functools import partial
 
 from api.errors import ShoalError
 from base.ids import hex_id
@@ -16,6 +17,7 @@ from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.root.inroot import copy_up
 from worker.engine.containers.root.rootfs import Rootfs
 from worker.engine.containers.store import Container
+from worker.engine.files import pathcalls
 from worker.engine.parts import FILLING
 
 log = logging.getLogger(__name__)
@@ -40,7 +42,7 @@ class Filler:
                 whole = await kit.volumes.mount(mount.name, holder, mount.told())
                 stack.push_async_callback(kit.volumes.unmount, mount.name, holder)
                 part = await stack.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
-                await kit.disk.run(copy_up, root, mount.destination, part)
+                await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, part))
         await kit.store.save(container, mounts=[mount.filled() for mount in record.mounts])
 
     async def fill_earlier(self, record: ContainerRecord) -> None:

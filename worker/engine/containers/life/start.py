@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 import posixpath
 import stat
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,26 +24,26 @@ from base.supervise import to_its_end
 from worker.engine.containers.asked import links
 from worker.engine.containers.asked.binds import check_over_proc
 from worker.engine.containers.asked.hostconfig import throttled
-from worker.engine.containers.asked.mounts import near
 from worker.engine.containers.asked.security import apparmor_profile
 from worker.engine.containers.kit import Kit, Layout
 from worker.engine.containers.life import joining
 from worker.engine.containers.life.filling import Filler
 from worker.engine.containers.life.plan import Surroundings, process_io, settings
 from worker.engine.containers.life.shipping import Shipping
-from worker.engine.containers.model import ContainerRecord, MountRecord
+from worker.engine.containers.life.sources import Source, check_propagation, examine, prepare_bind
+from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.root.handed import Handing
 from worker.engine.containers.root.inroot import copy_up, make_directories, make_working_directory, read_text, resolved
 from worker.engine.containers.root.rootfs import Rootfs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
+from worker.engine.files import pathcalls
 from worker.engine.parts import ContainerPlan, Process, Sandbox
 from worker.engine.remap import Remap
 from worker.engine.runtime import apparmor, requested, users
 from worker.engine.runtime.edits import Edits, apply
 from worker.engine.runtime.host import DeviceNode, Host, all_devices, device_node, device_nodes
 from worker.engine.runtime.spec import Throttle, build, throttles_devices
-from worker.engine.syscalls.mounts import limits_of, propagation_of
 from worker.engine.syscalls.sharing import share_mount
 
 log = logging.getLogger(__name__)
@@ -114,7 +113,7 @@ class Starter:
         await self._rootfs.mount(record.id, image.layers, kit.remap_of(record), step=record.hidden)
         undo.push_async_callback(_quietly, "unmount root", self._rootfs.unmount, record.id)
         async with contextlib.AsyncExitStack() as made_for_runtime:
-            sources, flat = await self._sources(record, undo, made_for_runtime)
+            sources = await self._sources(record, undo, made_for_runtime)
             linked = await joining.linked(kit, record)
             request = joining.network_request(kit, record, linked=linked)
             undo.push_async_callback(_quietly, "detach network", kit.networks.detach, record.id)
@@ -122,7 +121,7 @@ class Starter:
                 async with asyncio.TaskGroup() as group:
                     placed: asyncio.Future[Sandbox] = asyncio.get_running_loop().create_future()
                     attaching = group.create_task(kit.networks.attach(request, partial(_tell, placed)))
-                    around = await self._look_up(record, image.layers, sources, flat, placed)
+                    around = await self._look_up(record, image.layers, sources, placed)
                     around = replace(
                         around,
                         private_env=container.private_env,
@@ -162,40 +161,36 @@ class Starter:
 
     async def _sources(
         self, record: ContainerRecord, undo: contextlib.AsyncExitStack, made_for_runtime: contextlib.AsyncExitStack
-    ) -> tuple[dict[str, Path], set[str]]:
-        """Mount the volumes, make missing bind sources. Returns the host path of each destination, and the `flat`
-        destinations. `made_for_runtime` takes away what nobody needs once the runtime has made the container."""
+    ) -> dict[str, Source]:
+        """Mount the volumes, make missing bind sources. Returns the source of each destination. `made_for_runtime`
+        takes away what nobody needs once the runtime has made the container."""
         kit = self._kit
         root, remap = kit.layout.merged(record.id), kit.remap_of(record)
-        sources: dict[str, Path] = {}
-        flat: set[str] = set()
+        sources: dict[str, Source] = {}
         for mount in record.mounts:
             if mount.type == "volume":
                 whole = await kit.volumes.mount(mount.name, record.id, mount.told())
                 undo.push_async_callback(_quietly, "unmount volume", kit.volumes.unmount, mount.name, record.id)
                 path = await made_for_runtime.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
-                sources[mount.destination] = path
+                sources[mount.destination] = await examine(path, whole)
                 if mount.copy_up:
-                    await kit.disk.run(copy_up, root, mount.destination, path)
+                    await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
                 layers = (await kit.images.resolve(mount.source)).layers
                 whole = await made_for_runtime.enter_async_context(kit.subpaths.image(layers, remap))
                 path = await made_for_runtime.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
-                sources[mount.destination] = path
+                sources[mount.destination] = await examine(path, whole)
             elif mount.type == "bind":
                 if stand_in := await kit.stand_ins.of(mount.source):
                     mount = msgspec.structs.replace(mount, source=str(stand_in))
-                sources[mount.destination] = Path(mount.source)
-                if not await kit.disk.run(_bind_source, mount, remap):
-                    flat.add(mount.destination)
-        return sources, flat
+                sources[mount.destination] = await prepare_bind(mount, remap, kit.layout.data_root)
+        return sources
 
     async def _look_up(
         self,
         record: ContainerRecord,
         layers: Sequence[Path],
-        sources: dict[str, Path],
-        flat: set[str],
+        sources: dict[str, Source],
         placed: asyncio.Future[Sandbox],
     ) -> Surroundings:
         kit, wish = self._kit, record.host_config
@@ -204,6 +199,8 @@ class Starter:
             edits = await kit.disk.run(requested.edits, wish.device_requests, kit.defaults.cdi_spec_dirs)
         pid_ns = joining.namespace(kit, wish.pid_mode, "pid")
         ipc_ns = joining.namespace(kit, wish.ipc_mode, "ipc")
+        for path in _device_paths(record):  # `_prepare` reads them in a shared thread
+            await pathcalls.probe(path)
         # A single job in a thread: each change of thread costs as much as the whole job. It ends before the root is
         # unmounted.
         preparing = kit.disk.run(_prepare, record, kit.layout, kit.remap_of(record), sources, kit.host, layers)
@@ -212,8 +209,8 @@ class Starter:
         return Surroundings(
             identity=identity,
             sandbox=sandbox,
-            sources=sources,
-            flat=flat,
+            sources={destination: source.path for destination, source in sources.items()},
+            flat={destination for destination, source in sources.items() if source.flat},
             limits=limits,
             devices=devices,
             edits=edits,
@@ -275,7 +272,7 @@ def _prepare(
     record: ContainerRecord,
     layout: Layout,
     remap: Remap,
-    sources: dict[str, Path],
+    sources: dict[str, Source],
     host: Host,
     layers: Sequence[Path],
 ) -> tuple[users.Identity, list[DeviceNode], dict[str, list[Throttle]], dict[str, tuple[str, ...]]]:
@@ -287,23 +284,21 @@ def _prepare(
     passwd, group = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     identity = users.resolve(config.user, passwd, group, wish.group_add or [])
     make_working_directory(record, root, remap)
-    for mount in record.mounts:
-        _check_propagation(mount, layout.data_root)
+    for source in sources.values():
+        check_propagation(source)
     # After all that can refuse the start: `docker diff` shows mount points.
     _mount_points(record, root, remap, sources)
     layout.exit_file(record.id).unlink(missing_ok=True)
     layout.bundle(record.id).mkdir(parents=True, exist_ok=True)
-    limits = {destination: limits_of(source) for destination, source in sources.items()}
+    limits = {destination: source.limits for destination, source in sources.items()}
     limits |= _modes_below(record, root, layers)
     return identity, devices, throttles, limits
 
 
-def _mount_points(record: ContainerRecord, root: Path, remap: Remap, sources: dict[str, Path]) -> None:
+def _mount_points(record: ContainerRecord, root: Path, remap: Remap, sources: dict[str, Source]) -> None:
     """Make the mount points as dockerd does; the runtime would set their sticky bit."""
     wanted = [
-        mount.destination
-        for mount in record.mounts
-        if mount.type == "tmpfs" or os.path.isdir(sources[mount.destination])
+        mount.destination for mount in record.mounts if mount.type == "tmpfs" or sources[mount.destination].is_directory
     ]
     tmpfs = list(record.host_config.tmpfs or {})
     for path in [*wanted, *tmpfs, *map(posixpath.dirname, record.handed)]:
@@ -326,27 +321,9 @@ def _modes_below(record: ContainerRecord, root: Path, layers: Sequence[Path]) ->
     return found
 
 
-def check_source(mount: MountRecord) -> None:
-    """Raises InvalidArgument if the host lacks a required source."""
-    if mount.must_exist and not os.path.exists(mount.source):
-        raise InvalidArgument(f'invalid mount config for type "bind": bind source path does not exist: {mount.source}')
-
-
-def _bind_source(mount: MountRecord, remap: Remap) -> bool:
-    """Make the missing host directory of a bind (v1.24 Binds), but not of a typed mount. False for a file, and for a
-    directory closed to the container's root: crun can't make such a bind read-only with all mounts below."""
-    check_source(mount)
-    path = mount.source
-    try:
-        with remap.acting():
-            os.makedirs(path, 0o755, exist_ok=True)
-    except FileExistsError:
-        return False
-    except OSError as error:
-        raise InvalidArgument(
-            f"error while creating mount source path '{path}': mkdir {path}: {error.strerror}"
-        ) from error
-    return remap.allows(Path(path), os.R_OK)
+def _device_paths(record: ContainerRecord) -> list[str]:
+    limited = [path for devices in throttled(record.host_config).values() for path, _ in devices]
+    return [*(device.path_on_host for device in record.host_config.devices or []), *limited]
 
 
 def _devices(record: ContainerRecord) -> list[DeviceNode]:
@@ -361,17 +338,6 @@ def _devices(record: ContainerRecord) -> list[DeviceNode]:
     ]
     replaced = {node.path for node in wanted}
     return [node for node in nodes if node.path not in replaced] + wanted
-
-
-def _check_propagation(mount: MountRecord, data_root: Path) -> None:
-    """Raises Internal if no mount of the host could ever come through, though the user asked for that."""
-    wanted = mount.propagation.removeprefix("r")
-    if wanted not in ("shared", "slave") or near(mount.source, data_root):
-        return
-    point, found = propagation_of(Path(mount.source))
-    if found == "private" or (wanted, found) == ("shared", "slave"):
-        kind = "a shared" if wanted == "shared" else "a shared or slave"
-        raise Internal(f"path {mount.source} is mounted on {point} but it is not {kind} mount")
 
 
 def _throttles(wanted: dict[str, list[tuple[str, int]]], host: Host) -> dict[str, list[Throttle]]:

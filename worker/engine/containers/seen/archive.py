@@ -16,6 +16,7 @@ import posixpath
 import stat
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -31,7 +32,9 @@ from worker.engine.containers.life.filling import Filler
 from worker.engine.containers.model import ContainerRecord, MountRecord
 from worker.engine.containers.root.inroot import make_directories, make_working_directory, read_text
 from worker.engine.containers.root.rootfs import Rootfs
+from worker.engine.containers.seen.viewaccess import ViewAccess
 from worker.engine.containers.store import Container
+from worker.engine.files import pathcalls
 from worker.engine.files.compression import open_plain
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import open_directory, open_in_root
@@ -40,7 +43,7 @@ from worker.engine.runtime import users
 from worker.engine.syscalls.mountview import Graft, View, open_view
 
 THREADS = 16
-"""Uploads at a time: each upload waits for its client in a thread."""
+"""Uploads at a time to containers without volumes or bind mounts: each upload waits for its client in a thread."""
 CLIENT_CHECK_S = 1.0
 FETCH_BYTES = 1 << 20
 _MISSING = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
@@ -71,32 +74,34 @@ class Archiver:
         """The entry at `path`. Raises NotFound, InvalidArgument (a file in place of an asserted directory)."""
         place = Place.parse(path)
         container = self._kit.store.get(ref)
-        async with self._view(container) as view:
-            return await self._pool.run(_look, view.root, place, ref)
+        async with self._view(container) as access:
+            return await access.run(_look, access.view.root, place, ref)
 
     async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
         """The entry at `path`, and a tar of it. Raises as `stat`."""
         place = Place.parse(path)
         container = self._kit.store.get(ref)
         async with contextlib.AsyncExitStack() as stack:
-            view = await stack.enter_async_context(self._view(container))
-            found = await self._pool.run(_look, view.root, place, ref)
+            access = await stack.enter_async_context(self._view(container))
+            view = access.view
+            found = await access.run(_look, view.root, place, ref)
             with _translated(place, ref):  # the container may go away meanwhile
-                start = await self._pool.run(_real, view.root, place)
+                start = await access.run(_real, view.root, place)
                 tar = Tree(view.root, start, place.name, ids=self._kit.remap_of(container.record).ids).pieces()
-                first = await self._pool.run(next, tar)
-            pieces = self._pieces(first, tar, stack.pop_all())
+                access.on_close(tar.close)
+                first = await access.run(next, tar)
+            pieces = self._pieces(access, first, tar, stack.pop_all())
         self._kit.events.publish("container", "archive-path", container.id, container.attributes())
         await anext(pieces)  # the view is the generator's from here on, however early the client leaves
         return found, pieces
 
     async def _pieces(
-        self, first: bytes, rest: Iterator[bytes], stack: contextlib.AsyncExitStack
+        self, access: ViewAccess, first: bytes, rest: Iterator[bytes], stack: contextlib.AsyncExitStack
     ) -> AsyncGenerator[bytes, None]:
         async with stack:
             yield b""
             yield first
-            while piece := await self._pool.run(next, rest, b""):
+            while piece := await access.run(lambda: next(rest, b"")):
                 yield piece
 
     async def put(
@@ -113,9 +118,9 @@ class Archiver:
         place = Place.parse(path)
         container = self._kit.store.get(ref)
         source = _Body(body)
-        async with self._view(container) as view:
+        async with self._view(container) as access:
             try:
-                await self._pool.run(self._unpack, view, place, container.record, ref, source, keep_kinds, as_user)
+                await access.run(self._unpack, access.view, place, container.record, ref, source, keep_kinds, as_user)
             finally:
                 source.over = True
         self._kit.events.publish("container", "extract-to-dir", container.id, container.attributes())
@@ -160,7 +165,7 @@ class Archiver:
     # --- the view ----------------------------------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
-    async def _view(self, container: Container) -> AsyncIterator[View]:
+    async def _view(self, container: Container) -> AsyncIterator[ViewAccess]:
         """The container's file system, for the length of a block."""
         kit, record = self._kit, container.record
         image = await kit.images.resolve(record.image_id)
@@ -168,10 +173,12 @@ class Archiver:
         async with contextlib.AsyncExitStack() as stack:
             root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, kit.remap_of(record)))
             sources: dict[str, Path] = {}
+            user_paths: list[Path] = []
             for mount in record.mounts:
                 if mount.type == "volume":
                     whole = await kit.volumes.mount(mount.name, holder, mount.told())
                     stack.push_async_callback(kit.volumes.unmount, mount.name, holder)
+                    user_paths.append(whole)
                     part = kit.subpaths.mounted(whole, mount.subpath)
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "image":
@@ -181,11 +188,19 @@ class Archiver:
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "bind":
                     sources[mount.destination] = Path(mount.source)
+                    user_paths.append(Path(mount.source))
+            for path in user_paths:
+                await pathcalls.probe(path)
             async with container.lock:
                 await self._filler.fill(container)
-            view = await self._pool.run(self._open, container.record, root, sources)
-            stack.callback(view.close)
-            yield view
+            opening = partial(self._open, container.record, root, sources)
+            if user_paths:
+                view = await pathcalls.run(", ".join(map(str, user_paths)), opening, undo=View.close)
+            else:
+                view = await self._pool.run(opening)
+            access = ViewAccess(view, user_paths, self._pool)
+            stack.push_async_callback(access.close)
+            yield access
 
     def _open(self, record: ContainerRecord, root: Path, sources: dict[str, Path]) -> View:
         remap = self._kit.remap_of(record)

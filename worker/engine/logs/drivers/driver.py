@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -13,6 +13,7 @@ from worker.engine.logs.drivers import connections, options
 from worker.engine.logs.drivers.about import About, tag
 from worker.engine.logs.drivers.formats import Fluentd, Gelf, Journald, Syslog, chunk_name
 from worker.engine.logs.drivers.splunk import Collector, Splunk
+from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
 
 RETRY_S = 1.0
@@ -75,7 +76,11 @@ class Driver:
             return self._collector
         try:
             secret = self._transport == "tcp+tls"
-            tls = await asyncio.to_thread(options.syslog_tls, self._config) if secret else None
+            tls = (
+                await load_tls(options.syslog_tls_files(self._config), partial(options.syslog_tls, self._config))
+                if secret
+                else None
+            )
             return await connections.connect(self._transport, self._host, self._port, tls)
         except ValueError as error:
             raise OSError(errno.EINVAL, str(error)) from None

@@ -240,10 +240,15 @@ def syslog_address(options: Mapping[str, str]) -> tuple[str, str, int]:
     return parts.scheme, parts.hostname or "localhost", parts.port or 514
 
 
+def syslog_tls_files(options: Mapping[str, str]) -> tuple[str, str, str]:
+    """The paths of the CA certificate, the certificate and the key; each may be empty."""
+    ca, certificate, key = (options.get(f"syslog-tls-{name}", "") for name in ("ca-cert", "cert", "key"))
+    return ca, certificate, key
+
+
 def syslog_tls(options: Mapping[str, str]) -> ssl.SSLContext:
     """Raises OSError, ValueError for unusable files."""
-    files = (options.get(f"syslog-tls-{name}", "") for name in ("ca-cert", "cert", "key"))
-    return trust.context_of_files(*files, verify="syslog-tls-skip-verify" not in options)
+    return trust.context_of_files(*syslog_tls_files(options), verify="syslog-tls-skip-verify" not in options)
 
 
 def syslog_facility(options: Mapping[str, str]) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import gzip
 import json
@@ -22,6 +21,7 @@ from base.clock import NS
 from worker.engine.logs.drivers.about import About
 from worker.engine.logs.drivers.connections import SETTLE_S
 from worker.engine.logs.drivers.options import truth
+from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
 
 PLACE = "/services/collector/event/1.0"
@@ -116,7 +116,7 @@ class Collector:
         try:
             if self._context is None:
                 reading = partial(trust.context_of_files, self._authorities, "", "", verify=self._verify)
-                self._context = await asyncio.to_thread(reading)
+                self._context = await load_tls([self._authorities], reading)
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=SETTLE_S)) as session,
                 session.request(
