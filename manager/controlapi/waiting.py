@@ -50,6 +50,13 @@ def _given_up(last: Task) -> Waiting | None:
     )
 
 
+def _failed_predecessor(slot: list[Task], task: Task) -> Task | None:
+    """The task that `task` replaces, if it ended with an error. Older failures say nothing about why `task` waits."""
+    position = slot.index(task)
+    previous = slot[position - 1] if position else None
+    return previous if previous is not None and previous.status.state.terminal and previous.status.err else None
+
+
 def _of(slot: list[Task]) -> Waiting | None:
     """`slot`: the slot's tasks, the newest last."""
     wanted = [task for task in slot if task.desired_state <= TaskState.RUNNING]
@@ -60,15 +67,15 @@ def _of(slot: list[Task]) -> Waiting | None:
     task = wanted[-1]
     if task.status.state.terminal:
         return None
-    lost = [other for other in slot if other is not task and other.status.state.terminal and other.status.err]
-    since = max((other.status.timestamp for other in lost), default=task.meta.created_at)
+    failed = _failed_predecessor(slot, task)
+    since = failed.status.timestamp if failed is not None else task.meta.created_at
     reason = task.status.err or _STEPS.get(task.status.state, "")
-    if lost and not task.status.err:
-        reason = f"the one before it ended: {lost[-1].status.err}" + (f"; {reason}" if reason else "")
+    if failed is not None and not task.status.err:
+        reason = f"the one before it ended: {failed.status.err}" + (f"; {reason}" if reason else "")
     if task.failures > 1:
         since = task.failing_since
         often = f"started again {task.failures} times in {span(task.meta.created_at - since)}"
-        reason = f"{lost[-1].status.err if lost else reason}; {often}"
+        reason = f"{failed.status.err if failed is not None else reason}; {often}"
     return Waiting(
         task_id=task.id,
         slot=task.shown_slot,
@@ -76,5 +83,5 @@ def _of(slot: list[Task]) -> Waiting | None:
         state=task.status.state,
         since=since,
         reason=reason or "it waits for its turn",
-        cure=cure(task) or (cure(lost[-1]) if lost else ""),
+        cure=cure(task) or (cure(failed) if failed is not None else ""),
     )

@@ -41,9 +41,23 @@ def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list
     run = rest[-1].job_iteration
     keep = attempts if attempts > 1 and run is None else max(history, attempts)
     surplus = max(len(rest) - keep, 0) if history >= 0 else 0
+    # The first failures take the place of newer tasks, except for the newest task and its predecessor.
+    evidence = _first_failures(rest)[: max(keep - 2, 0)] if attempts == 1 and run is None else []
+    oldest = [task for task in rest if task not in evidence][:surplus]
     # A completed task of a job stays wanted, also after the job's next run has begun.
-    past = [task for task in rest[:surplus] if task.desired_state is TaskState.SHUTDOWN or task.job_iteration != run]
+    past = [task for task in oldest if task.desired_state is TaskState.SHUTDOWN or task.job_iteration != run]
     return removable + never_ran + [task for task in past if _over(task, nodes)]
+
+
+def _first_failures(ordered: Sequence[Task]) -> list[Task]:
+    """The tasks whose logs explain a crash loop: the first that failed soon after its start, and its predecessor if
+    that one failed after a longer run. Later tasks often only report the damage."""
+    newest = ordered[-1]
+    for position, task in enumerate(ordered if newest.failures else ()):
+        if task.status.state is TaskState.FAILED and task.status.timestamp == newest.failing_since:
+            candidates = [task, *ordered[max(position - 1, 0) : position]]
+            return [each for each in candidates if each.status.state is TaskState.FAILED]
+    return []
 
 
 def _unassigned(task: Task) -> bool:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 
 import msgspec
 
+from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from base.clock import NS
 from base.disk import NO_ROOM
@@ -97,17 +98,19 @@ def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) ->
     """Place equal tasks."""
     first = group[0]
     candidates = list(infos.values())
+    pinned = ""
     if first.node_id:
         candidates = [infos[first.node_id]] if first.node_id in infos else []
     elif (home := infos.get(first.home)) is not None and (_stays(first) or _Checks(first).passed(home)):
         candidates = [home]
+        pinned = _pinned_reason(first, home.node) if _stays(first) else ""
     checks = _Checks(first)
     sites = _Sites(first, candidates, checks.passed, _ranking(first, failures))
     decisions = []
     for task in group:
         info = sites.best()
         if info is None:
-            decisions.append(Decision(task, "", checks.reason()))
+            decisions.append(Decision(task, "", checks.reason() + pinned))
             continue
         if wanted := reservations(task).generic_resources:
             task = msgspec.structs.replace(task, generic_resources=info.stock.choose(wanted))
@@ -120,6 +123,14 @@ def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) ->
 def _stays(task: Task) -> bool:
     """Whether the task runs at home or nowhere."""
     return task.labels.get(VOLUMES) == STAY
+
+
+def _pinned_reason(task: Task, node: Node) -> str:
+    """Explains why only one node was considered."""
+    hostname = node.description.hostname if node.description is not None else node.id
+    volumes = [mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount)]
+    data = f", which has its volume {', '.join(volumes)}" if volumes else ""
+    return f": the label {VOLUMES}={STAY} keeps the task on node {hostname}{data}"
 
 
 class _Checks:

@@ -17,7 +17,7 @@ STAYS = {"shoal.volumes": "stay"}
 
 
 def service(word: str) -> Service:
-    found = make.service()
+    found = make.service(task=make.template(driver="local"))
     return replace(found, spec=replace(found.spec, labels={"shoal.volumes": word}))
 
 
@@ -45,7 +45,11 @@ def test_a_task_starts_again_where_its_volumes_are(word: str) -> None:
 def test_a_task_waits_for_its_node_or_goes_elsewhere() -> None:
     nodes = [make.node("n1"), make.node("n2", state=NodeState.DOWN)]
     (waits,) = decide([successor(service("stay"), ended(service("stay"), "n2"))], nodes, [])
-    assert (waits.node_id, waits.reason) == ("", "no suitable node (1 node not available for new tasks)")
+    assert waits.node_id == ""
+    assert waits.reason == (
+        "no suitable node (1 node not available for new tasks): "
+        "the label shoal.volumes=stay keeps the task on node host-n2, which has its volume data"
+    )
     assert decide([successor(service("prefer"), ended(service("prefer"), "n2"))], nodes, [])[0].node_id == "n1"
 
 

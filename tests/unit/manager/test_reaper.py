@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
 from msgspec.structs import replace
 
-from api.types.objects import Meta, Task, TaskState
+from api.types.objects import Meta, Task, TaskState, TaskStatus
 from api.types.swarm import RestartPolicy
-from manager.orchestrator.reaper import LINGER_S, Reaper
+from base.clock import NS
+from manager.orchestrator.reaper import LINGER_S, Reaper, reap
+from manager.orchestrator.slots import Slot, make_task
 from manager.store.transitions import Component
 from tests.unit.manager import make
 from tests.unit.manager.test_store import new_store
@@ -65,3 +68,19 @@ async def test_a_new_task_pushes_out_the_oldest_where_all_others_have_failed() -
             await asyncio.sleep(0.01)
         running.cancel()
     assert len(store.view().all(Task)) == 3
+
+
+@pytest.mark.parametrize(("history", "kept"), [(5, [1, 2, 17, 18, 19]), (3, [2, 18, 19]), (2, [18, 19])])
+def test_a_crash_loop_keeps_its_first_failures(history: int, kept: list[int]) -> None:
+    """Tasks 0 and 1 fail after a long run, all later tasks at once. The slot is reaped after each restart."""
+    service = make.service()
+    tasks: list[Task] = []
+    for number in range(20):
+        new = make_task(make.context(service), Slot(1, "", tasks))
+        tasks.append(replace(new, id=str(number), node_id="n1", meta=Meta(created_at=number)))
+        deleted = reap(tasks, {}, history)
+        tasks = [task for task in tasks if task not in deleted]
+        ended = (number + 1) * 100 * NS
+        status = TaskStatus(state=TaskState.FAILED, timestamp=ended, ran_at=ended - (90 if number < 2 else 1) * NS)
+        tasks[-1] = replace(tasks[-1], status=status, desired_state=TaskState.SHUTDOWN)
+    assert [int(task.id) for task in tasks] == kept

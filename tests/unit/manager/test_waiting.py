@@ -58,3 +58,12 @@ def test_a_task_that_fails_again_and_again_is_counted_from_its_first_failure() -
     (found,) = waiting([failed, again])
     assert found.reason == "task: non-zero exit (3); started again 14 times in 20 min"
     assert found.since == 100 * NS
+
+
+def test_an_old_failure_is_not_reported_as_the_reason() -> None:
+    service = make.service()
+    old = saying("unhealthy container", make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN, at=5))
+    on_dead_node = make.task(service, desired=TaskState.SHUTDOWN, at=6)
+    new = make.task(service, state=TaskState.PENDING, on="", created=600)
+    (found,) = waiting([old, on_dead_node, new])
+    assert (found.reason, found.since, found.cure) == ("the scheduler looks for a node", 600 * NS, "")
