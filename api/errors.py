@@ -20,7 +20,7 @@ class ShoalError(Exception):
     @property
     def message(self) -> str:
         """The text for users. If the cause is a full or failing disk, the text names the disk."""
-        return disk.explained(self._message, self.__cause__)
+        return disk.explained(self._message, self.__cause__ or self.__context__)
 
 
 class NotFound(ShoalError):

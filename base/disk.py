@@ -12,6 +12,7 @@ from typing import Final
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
 _FAILS = {*_FULL, errno.EROFS, errno.EIO}
+_PATH_TYPES = (str, bytes, os.PathLike)
 _SQLITE_FAILS = {sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN}
 
 NO_ROOM: Final = "no space left on"
@@ -69,10 +70,15 @@ def told(error: BaseException) -> str:
 
 
 def explained(message: str, cause: BaseException | None) -> str:
-    """The message. The bare words of a failing disk among its causes are replaced by a sentence."""
+    """The message. The bare words of a failing disk among its causes are replaced by a sentence, and Python's
+    `[Errno 2] text: 'path'` of any other OSError by `path: text`."""
     for error in _chain(cause):
         if fails(error) and str(error) in message:
             return message.replace(str(error), told(error))
+    for error in _chain(cause):
+        if isinstance(error, OSError) and error.strerror and str(error).startswith("[Errno "):
+            paths = [os.fsdecode(each) for each in (error.filename, error.filename2) if isinstance(each, _PATH_TYPES)]
+            message = message.replace(str(error), ": ".join([*paths, error.strerror]))
     return message
 
 

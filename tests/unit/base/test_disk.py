@@ -56,4 +56,14 @@ def test_errors_tell_users_of_their_cause(home: Path) -> None:
     own = fail(full())
     own.__cause__ = own
     assert own.message.startswith("layer 3 can't be unpacked")
-    assert fail(plain).message == f"layer 3 can't be unpacked: {plain}"
+    assert fail(plain).message == "layer 3 can't be unpacked: No such file"
+
+
+@pytest.mark.parametrize("chained", [True, False])
+def test_errors_show_no_python_errno_text(chained: bool) -> None:
+    with pytest.raises(Internal) as raised:  # noqa: PT012 - the error needs its context
+        try:
+            raise OSError(errno.ENOTCONN, "Transport endpoint is not connected", "/mnt/nas")
+        except OSError as error:
+            raise Internal(f"failed to start container: {error}") from (error if chained else None)
+    assert raised.value.message == "failed to start container: /mnt/nas: Transport endpoint is not connected"
