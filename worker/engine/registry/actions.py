@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
+from worker.engine.registry.decoding import decode_json
 
 VERSION = hashlib.sha256(b"|go-actionscache-1.0").hexdigest()
 """The service keeps entries of different versions apart. All builds have this one."""
@@ -81,7 +82,7 @@ def service_of(attributes: Mapping[str, str]) -> ActionsService:
     if not (address == second or version == "2" or _HOSTED in address):
         raise NotSupported("the first version of GitHub's cache service is not offered: the workflow needs the second")
     try:
-        branches = msgspec.json.decode(_claims(token).access, type=list[_Branch])
+        branches = decode_json(_claims(token).access, list[_Branch])
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"invalid token of the github actions cache: {error}") from None
     own = next((branch.name for branch in reversed(branches) if branch.permission & _WRITE), "")
@@ -101,6 +102,6 @@ def _claims(token: str) -> _Claims:
         if len(parts) != 3:
             raise ValueError("it has not three parts")
         payload = base64.urlsafe_b64decode(parts[1] + "=" * (-len(parts[1]) % 4))
-        return msgspec.json.decode(payload, type=_Claims)
+        return decode_json(payload, _Claims)
     except (binascii.Error, ValueError, msgspec.MsgspecError) as error:
         raise InvalidArgument(f"invalid token of the github actions cache: {error}") from None

@@ -26,6 +26,7 @@ from worker.engine.registry.actions import VERSION, ActionsService, layer_key, n
 from worker.engine.registry.answers import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.client import silence
 from worker.engine.registry.config import RegistryConfig
+from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.patience import patiently
 from worker.engine.registry.proxies import ProxiedRequest
 
@@ -178,7 +179,7 @@ class ActionsCache:
                 return await small_body(response, _ANSWER_BYTES_MAX, "answer of the cache service")
 
         try:
-            return msgspec.json.decode(await self.retried(ask), type=kind)
+            return decode_json(await self.retried(ask), kind)
         except msgspec.MsgspecError as error:
             raise Upstream(f"the cache service gives an answer that is none: {error}") from error
 

@@ -6,6 +6,7 @@ import os
 import ssl
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -16,6 +17,7 @@ from base.text import whole
 from worker.engine.files import limits
 from worker.engine.images.names import Reference
 from worker.engine.registry.addresses import exact
+from worker.engine.registry.decoding import decode_json
 
 
 class RegistryError(Upstream):
@@ -62,7 +64,7 @@ async def error_of(response: aiohttp.ClientResponse) -> RegistryError:
     """The registry's own words, as Docker prints them: `manifest unknown: manifest unknown`."""
     wait_s = wait_of(response.headers.get("Retry-After", ""), datetime.now(UTC))
     try:
-        body = msgspec.json.decode(await response.content.read(64 * 1024))
+        body = decode_json(await response.content.read(64 * 1024), dict[str, Any])
         first = body["errors"][0]
         code = str(first.get("code", "")).lower().replace("_", " ")
         return RegistryError(response.status, code, str(first.get("message", "")), wait_s)

@@ -9,13 +9,13 @@ import ssl
 from collections.abc import Mapping, Sequence
 
 import aiohttp
-import msgspec
 from yarl import URL
 
 from api.errors import Unauthorized, Upstream
 from api.types.auth import AuthConfig
 from worker.engine.files import limits
 from worker.engine.registry.answers import address_of, error_of, small_body
+from worker.engine.registry.decoding import decode_json
 
 Scopes = tuple[str, ...]
 """Rights of a token: `repository:team/app:pull,push`, each a parameter of its own."""
@@ -79,7 +79,7 @@ class Authorization:
                 if response.status >= 400:
                     error = await error_of(response)
                     raise Unauthorized(f"unauthorized: {error.message}") if response.status in (401, 403) else error
-                body = msgspec.json.decode(await small_body(response, limits.MANIFEST_MAX, "token"))
+                body = decode_json(await small_body(response, limits.MANIFEST_MAX, "token"), object)
         except (aiohttp.ClientError, TimeoutError, ValueError) as failure:
             raise Upstream(f"token service {realm}: {str(failure) or type(failure).__name__}") from failure
         given = body if isinstance(body, dict) else {}

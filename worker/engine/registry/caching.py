@@ -7,7 +7,6 @@ the images of whole stages besides, for steps without a key.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -20,6 +19,7 @@ from worker.engine.files import limits
 from worker.engine.images import names
 from worker.engine.images.manifest import OCI_CONFIG, Descriptor, Manifest
 from worker.engine.images.model import RootFS
+from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.records import Chain, Key, Record, Records, Result, written
 
 T = TypeVar("T")
@@ -153,8 +153,8 @@ def _records(numbers: Mapping[str, int], steps: Sequence[MadeStep]) -> list[Reco
 
 
 def with_steps(config: bytes, chains: Sequence[str], steps: Sequence[MadeStep]) -> bytes:
-    """An image's configuration with the records of its steps (`--cache-to type=inline`). Pure."""
-    document = msgspec.json.decode(config)
+    """An image's configuration with the records of its steps (`--cache-to type=inline`). Raises InvalidArgument."""
+    document = _decoded(config, dict[str, Any])
     records = _records({chain: number for number, chain in enumerate(chains)}, steps)
     return msgspec.json.encode({**document, INLINE: base64.b64encode(msgspec.json.encode(records)).decode()})
 
@@ -243,7 +243,7 @@ def manifest_of(config: CacheConfig) -> Manifest:
 
 def _decoded(raw: bytes, kind: type[T]) -> T:
     try:
-        return msgspec.json.decode(raw, type=kind)
+        return decode_json(raw, kind)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"invalid build cache: {error}") from error
 
@@ -274,7 +274,7 @@ def steps_within(config: bytes) -> KnownSteps | None:
         return None
     try:
         records = _decoded(base64.b64decode(image.records, validate=True), list[Record])
-    except binascii.Error as error:
+    except ValueError as error:
         raise InvalidArgument(f"invalid build cache: {error}") from error
     layers = [KnownLayer(diff_id, None, number - 1) for number, diff_id in enumerate(image.rootfs.diff_ids)]
     return KnownSteps(records, layers)

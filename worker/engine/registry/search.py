@@ -17,6 +17,7 @@ from worker.engine.images.names import DEFAULT_DOMAIN, Reference, parse
 from worker.engine.registry.answers import RegistryError, small_body
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
+from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.endpoints import endpoints
 
 LIMIT_MAX = 100
@@ -33,6 +34,10 @@ class _Found(msgspec.Struct, kw_only=True):
 
 class _Answer(msgspec.Struct, kw_only=True):
     results: list[_Found] = []
+
+
+class _Catalog(msgspec.Struct):
+    repositories: list[Any] | None = None
 
 
 def check_filters(filters: Mapping[str, Sequence[str]]) -> tuple[int, bool | None, bool | None]:
@@ -115,7 +120,7 @@ async def _index(session: Repository, term: str, limit: int) -> Sequence[_Found]
     async with session.request("GET", url) as response:
         raw = await small_body(response, limits.MANIFEST_MAX, "search result")
     try:
-        return msgspec.json.decode(raw, type=_Answer).results
+        return decode_json(raw, _Answer).results
     except msgspec.DecodeError as error:
         raise Upstream(f"{url}: the index gave no list of results: {error}") from error
 
@@ -128,8 +133,10 @@ async def _catalog(session: Repository, domain: str, term: str) -> Sequence[_Fou
         if url is None or len(found) >= LIMIT_MAX:
             break
         async with session.request("GET", url, also=("registry:catalog:*",)) as response:
-            body: Any = msgspec.json.decode(await small_body(response, limits.MANIFEST_MAX, "catalog"))
-            names = body.get("repositories") if isinstance(body, dict) else None
+            try:
+                names = decode_json(await small_body(response, limits.MANIFEST_MAX, "catalog"), _Catalog).repositories
+            except msgspec.DecodeError as error:
+                raise Upstream(f"{url}: the registry gave no list of repositories: {error}") from error
             found += [_Found(name=f"{domain}/{name}") for name in names or () if isinstance(name, str) and term in name]
             link = response.links.get("next")
             url = response.url.join(URL(str(link["url"]))) if link else None

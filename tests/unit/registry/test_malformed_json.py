@@ -1,0 +1,97 @@
+"""JSON from a registry or a cache service that cannot be decoded gives an ordinary error."""
+
+from __future__ import annotations
+
+import base64
+import json
+from contextlib import AsyncExitStack
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from api.errors import InvalidArgument, ShoalError, Upstream
+from tests.actions_service import READ, token
+from tests.unit.registry.server import RegistryServer
+from worker.engine.registry.actions import service_of
+from worker.engine.registry.caching import INLINE, read_config, steps_within
+from worker.engine.registry.config import RegistryConfig
+from worker.engine.registry.registries import Registries
+from worker.engine.registry.search import search
+
+DEPTH = 20_000
+"""Beyond Python's recursion limit, and within the size limits of all responses."""
+NESTED = b'{"unknown":' + b"[" * DEPTH + b"]" * DEPTH + b"}"
+CONFIG = RegistryConfig(retry_delay_s=0.01)
+
+
+def respond(registry, path, body, status=200):
+    registry.fault = lambda request, _: web.Response(status=status, body=body) if path in request.path else None
+
+
+@pytest.mark.parametrize("raw", [NESTED, b'{"layers":[{"blob":"\xff"}]}'], ids=["nested", "not UTF-8"])
+def test_cache_configuration(raw):
+    with pytest.raises(InvalidArgument, match="invalid build cache"):
+        read_config(raw)
+
+
+@pytest.mark.parametrize("records", [base64.b64encode(b"[" + NESTED + b"]").decode(), "é"], ids=["nested", "not ASCII"])
+def test_inline_cache(records):
+    with pytest.raises(InvalidArgument, match="invalid build cache"):
+        steps_within(json.dumps({INLINE: records}).encode())
+
+
+@pytest.mark.parametrize("body", [NESTED, b'{"errors":[{"code":"\xff"}]}'], ids=["nested", "not UTF-8"])
+async def test_error_response(registries: Registries, registry: RegistryServer, body):
+    respond(registry, "/manifests/", body, status=400)
+    with pytest.raises(ShoalError, match="unexpected HTTP status: 400"):
+        await registries.distribution(f"{registry.host}/app", None)
+
+
+async def test_token_response(registries: Registries, registry: RegistryServer):
+    async def nested(_):
+        return web.Response(body=NESTED)
+
+    app = web.Application()
+    app.router.add_get("/token", nested)
+    async with TestServer(app) as tokens:
+        challenge = {"WWW-Authenticate": f'Bearer realm="{tokens.make_url("/token")}"'}
+        registry.fault = lambda *_: web.Response(status=401, headers=challenge)
+        with pytest.raises(Upstream, match="nested too deeply"):
+            await registries.pull_tags(f"{registry.host}/app", "latest", None, lambda _: None)
+
+
+@pytest.mark.parametrize("path", ["/v1/search", "/v2/_catalog"])
+@pytest.mark.parametrize(
+    "body", [NESTED, b"<html>", b'{"results":5,"repositories":5}'], ids=["nested", "not JSON", "no list"]
+)
+async def test_search_response(path, body):
+    async def malformed(_):
+        return web.Response(body=body)
+
+    app = web.Application()
+    app.router.add_get(path, malformed)
+    async with TestServer(app) as server:
+        with pytest.raises(Upstream, match="gave no list"):
+            await search(f"127.0.0.1:{server.port}/app", 10, {}, None, CONFIG)
+
+
+async def test_cache_service_response(registries: Registries, stack: AsyncExitStack):
+    async def nested(_):
+        return web.Response(body=NESTED)
+
+    app = web.Application()
+    app.router.add_post("/{method:.*}", nested)
+    async with TestServer(app) as server:
+        settings = {"url_v2": str(server.make_url("/")), "token": token({"main": READ}), "version": "2"}
+        with pytest.raises(Upstream, match="nested too deeply"):
+            await registries.fetch_service_caches(settings, stack)
+
+
+@pytest.mark.parametrize(
+    "claims", [NESTED, json.dumps({"ac": f"[{NESTED.decode()}]"}).encode()], ids=["claims", "branches"]
+)
+def test_cache_service_token(claims):
+    jwt = f"header.{base64.urlsafe_b64encode(claims).decode()}.signature"
+    with pytest.raises(InvalidArgument, match="nested too deeply"):
+        service_of({"url_v2": "http://127.0.0.1/", "token": jwt, "version": "2"})

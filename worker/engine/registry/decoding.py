@@ -1,0 +1,19 @@
+"""Decodes JSON from registries, token services and cache services, which may send anything. Pure."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+import msgspec
+
+T = TypeVar("T")
+
+
+def decode_json(raw: bytes | str, kind: type[T]) -> T:
+    """As `msgspec.json.decode`, but every document that cannot be decoded raises msgspec.DecodeError."""
+    try:
+        return msgspec.json.decode(raw, type=kind)
+    except RecursionError:
+        raise msgspec.DecodeError("JSON is nested too deeply") from None
+    except UnicodeError:
+        raise msgspec.DecodeError("JSON is not valid UTF-8") from None
