@@ -10,6 +10,7 @@ import argparse
 import json
 import os
 import tempfile
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -51,8 +52,14 @@ def main(words: Sequence[str]) -> str:
     return "\n".join(told(target, wishes)) or "nothing would change"
 
 
-def rehearsed(target: Path, arguments: Sequence[str], text: str | None = None, user: int | None = None) -> list[Wish]:
-    """The docker CLI's intended changes. `text`, `user`: see `stackcli.stack`."""
+def rehearsed(
+    target: Path,
+    arguments: Sequence[str],
+    text: str | None = None,
+    user: int | None = None,
+    cancelled: threading.Event | None = None,
+) -> list[Wish]:
+    """The docker CLI's intended changes. `text`, `user`, `cancelled`: see `stackcli.stack`."""
     rehearsal = Rehearsal(target)
     with tempfile.TemporaryDirectory(prefix="shoald-plan-") as directory:
         socket = Path(directory) / "docker.sock"
@@ -60,7 +67,7 @@ def rehearsed(target: Path, arguments: Sequence[str], text: str | None = None, u
             if user is not None:
                 os.chown(directory, user, user)
                 os.chown(socket, user, user)
-            stack(socket, ["deploy", *arguments], text, user)
+            stack(socket, ["deploy", *arguments], text, user, cancelled)
     return rehearsal.wishes
 
 

@@ -69,6 +69,7 @@ class Desk:
 
     async def close(self) -> None:
         await self.answering.close()
+        await self._stacks.close()
         await self._api.close()
 
     async def _serve(self, connection: socket.socket) -> None:
@@ -116,7 +117,7 @@ class Desk:
         elif isinstance(what, wire.ReadStack):
             await _reply(line, msgspec.json.encode(await self._stacks.file(what.name)))
         elif what.verb == "plan":
-            await _reply(line, msgspec.json.encode(await self._stacks.plan(what.name, StackFile(file=what.file))))
+            await _while_wanted(line, self._plan(what, line))
         else:
             log.info("page stack %s %s=%s", _who(asked, session), what.verb, what.name)
             if what.verb == "remove":
@@ -124,6 +125,9 @@ class Desk:
             else:
                 await self._stacks.deploy(what.name, StackFile(file=what.file))
             await _reply(line, b"", status=204)
+
+    async def _plan(self, what: wire.ChangeStack, line: Line) -> None:
+        await _reply(line, msgspec.json.encode(await self._stacks.plan(what.name, StackFile(file=what.file))))
 
     def _find(self, secret: str, host: str) -> Session:
         """Raises Unauthorized."""

@@ -9,21 +9,30 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import threading
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 import msgspec
 
-from api.errors import InvalidArgument, Upstream
+from api.errors import InvalidArgument, Unavailable, Upstream
 from api.types.base import Api
+from base.offload import Pool
 from daemon.commands.plan import rehearsed, told
 from daemon.stackcli import stack
 from daemon.ui.daemonapi import DaemonApi
+from manager.controlapi.payloads import DATA_BYTES, NAME_LENGTH_MAX
 
 NAMESPACE = "com.docker.stack.namespace"
 SOURCE = "shoal.stack.file"
 """Label of the config with a stack's compose file."""
+COMMANDS_MAX = 8
+"""Plans, deployments and removals that run at the same time."""
+
+T = TypeVar("T")
 
 
 class StackFile(Api):
@@ -40,6 +49,8 @@ class Stacks:
         self._user = user
         self._socket = Path(socket)
         self._api = api
+        self._threads = Pool("stacks", COMMANDS_MAX)
+        self._running = 0
 
     async def file(self, name: str) -> StackFile:
         """The compose file of the latest deployment from the page; empty if there was none."""
@@ -48,26 +59,55 @@ class Stacks:
         return StackFile(file=base64.b64decode(latest["Spec"]["Data"]).decode() if latest is not None else "")
 
     async def plan(self, name: str, wanted: StackFile) -> list[str]:
-        """The changes of a deployment, a line each. Raises InvalidArgument with the CLI's complaint."""
-        return await asyncio.to_thread(self._plan, name, wanted.file)
+        """The changes of a deployment, a line each. Raises as `deploy`."""
+        _check(name, wanted.file)
+        return await self._run(partial(self._plan, name, wanted.file))
 
-    def _plan(self, name: str, text: str) -> list[str]:
-        if not text.strip():
-            raise InvalidArgument("the compose file is empty")
-        return list(told(self._socket, rehearsed(self._socket, ["--prune", "-c", "-", name], text, self._user)))
+    def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
+        changes = rehearsed(self._socket, ["--prune", "-c", "-", name], text, self._user, cancelled)
+        return list(told(self._socket, changes))
 
     async def deploy(self, name: str, wanted: StackFile) -> None:
-        """Services that are no longer in the file are removed. Raises InvalidArgument with the CLI's complaint."""
-        await asyncio.to_thread(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
-        await self._keep(name, wanted.file)
+        """Services that are no longer in the file are removed.
+
+        Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
+        many commands are running, or if this one does not finish.
+        """
+        _check(name, wanted.file)
+        await self._run(partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user))
+        try:
+            await self._keep(name, wanted.file)
+        except (Unavailable, Upstream) as error:
+            raise Upstream(
+                f"the stack is deployed, but its compose file could not be stored: {error.message}"
+            ) from error
 
     async def remove(self, name: str) -> None:
-        await asyncio.to_thread(stack, self._socket, ["rm", name], "", self._user)
+        await self._run(partial(stack, self._socket, ["rm", name], "", self._user))
+
+    async def close(self) -> None:
+        """Wait until the commands of cancelled calls have exited."""
+        await asyncio.to_thread(self._threads.close)  # not on the event loop: a command may be waiting for the API
+
+    async def _run(self, command: Callable[[threading.Event], T]) -> T:
+        """Run a command in a thread of this class: a compose file can make the CLI block, for example on a pipe.
+
+        Cancellation kills the CLI.
+        """
+        if self._running >= COMMANDS_MAX:
+            raise Unavailable(f"{COMMANDS_MAX} stack commands are running already: try again later")
+        cancelled = threading.Event()
+        self._running += 1
+        try:
+            return await self._threads.run(command, cancelled)
+        finally:
+            self._running -= 1
+            cancelled.set()
 
     async def _keep(self, name: str, text: str) -> None:
         """The new file first, so that at no time there is none."""
         data, old = text.encode(), await self._kept(name)
-        title = f"{name}_compose-{hashlib.sha256(data).hexdigest()[:12]}"
+        title = _config_name(name, data)
         if all(config["Spec"]["Name"] != title for config in old):
             labels = {NAMESPACE: name, SOURCE: "true"}
             await self._api.ask(
@@ -85,3 +125,24 @@ class Stacks:
             if answer.status != 200:
                 raise Upstream(str(found["message"]))
             return list(found)
+
+
+def _config_name(name: str, data: bytes) -> str:
+    return f"{name}_compose-{hashlib.sha256(data).hexdigest()[:12]}"
+
+
+def _check(name: str, text: str) -> None:
+    """Raises InvalidArgument if the compose file could not be stored in a config after the deployment."""
+    if not text.strip():
+        raise InvalidArgument("the compose file is empty")
+    length_max = NAME_LENGTH_MAX - len(_config_name("", b""))
+    if len(name) > length_max:
+        raise InvalidArgument(
+            f"the name of a stack may have at most {length_max} characters here, because it is part of the name of "
+            "the config that stores the compose file: shorten it, or use docker stack deploy"
+        )
+    if len(text.encode()) >= DATA_BYTES["config"]:
+        raise InvalidArgument(
+            f"the compose file must be smaller than {DATA_BYTES['config']} bytes here, because a config stores it: "
+            "shorten it, or use docker stack deploy"
+        )

@@ -1,0 +1,165 @@
+"""Stacks in the web UI, with the real docker CLI: what is refused before it runs, and what happens if it blocks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from aiohttp import web
+
+from api.errors import InvalidArgument, Unavailable, Upstream
+from base.line import Line
+from daemon import stackcli
+from daemon.ui import stacks as stacks_module
+from daemon.ui import wire
+from daemon.ui.daemonapi import DaemonApi
+from daemon.ui.desk import Desk
+from daemon.ui.stacks import StackFile, Stacks
+from lab.paths import newer
+
+FILE = "services: {web: {image: busybox}}\n"
+
+
+@pytest.fixture(autouse=True)
+def docker_cli(monkeypatch):
+    monkeypatch.setenv("PATH", f"{newer('docker').parent}:{os.environ['PATH']}")
+
+
+@pytest.fixture
+async def writes(tmp_path):
+    """The paths of the POST requests to a manager at api.sock, which accepts everything but configs."""
+    paths = []
+
+    async def handle(request):
+        if request.method == "POST":
+            paths.append(request.path)
+            if request.path.endswith("/configs/create"):
+                return web.json_response({"message": "no leader"}, status=503)
+            return web.json_response({"ID": "1"}, status=201)
+        if request.path.endswith("/info"):
+            return web.json_response({"Swarm": {"ControlAvailable": True}})
+        if "/distribution/" in request.path:
+            return web.json_response({"message": "no registry"}, status=404)
+        return web.json_response([], headers={"Api-Version": "1.44"})
+
+    runner = web.ServerRunner(web.Server(handle))
+    await runner.setup()
+    await web.UnixSite(runner, str(tmp_path / "api.sock")).start()
+    yield paths
+    await runner.cleanup()
+
+
+@pytest.fixture
+async def stacks(tmp_path, writes):
+    api = DaemonApi(str(tmp_path / "api.sock"))
+    made = Stacks(str(tmp_path / "api.sock"), api)
+    yield made
+    await made.close()
+    await api.close()
+
+
+class Pipe:
+    """A compose file whose `env_file` is a named pipe."""
+
+    def __init__(self, path):
+        os.mkfifo(path)
+        self.path = path
+        self.file = StackFile(file=f"services: {{web: {{image: busybox, env_file: {path}}}}}\n")
+
+    def open(self):
+        """The writing end; None while nobody reads."""
+        try:
+            return os.fdopen(os.open(self.path, os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            return None
+
+    @contextlib.asynccontextmanager
+    async def blocking(self):
+        """Wait until the CLI reads the pipe, and keep it waiting during the block."""
+        async with asyncio.timeout(30):
+            while (writer := self.open()) is None:
+                await asyncio.sleep(0.01)
+        with writer:
+            yield
+
+    async def reader_gone(self):
+        async with asyncio.timeout(10):
+            while (writer := self.open()) is not None:
+                writer.close()
+                await asyncio.sleep(0.01)
+
+
+@pytest.fixture
+def pipe(tmp_path):
+    return Pipe(tmp_path / "pipe")
+
+
+@pytest.mark.parametrize("verb", ["plan", "deploy"])
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        pytest.param("n" * 44, FILE, "at most 43 characters", id="long name"),
+        pytest.param("shop", FILE + "#" + "é" * 512_000, "smaller than 1024000 bytes", id="large file"),
+        pytest.param("shop", " \n", "is empty", id="empty file"),
+    ],
+)
+async def test_a_file_that_cannot_be_stored_is_refused_before_any_change(stacks, writes, verb, name, text, message):
+    with pytest.raises(InvalidArgument, match=message):
+        await getattr(stacks, verb)(name, StackFile(file=text))
+    assert writes == []
+
+
+async def test_a_failure_to_store_the_file_says_that_the_stack_is_deployed(stacks, writes):
+    with pytest.raises(Upstream, match="stack is deployed, but its compose file could not be stored: no leader"):
+        await stacks.deploy("n" * 43, StackFile(file=FILE))
+    assert any(path.endswith("/services/create") for path in writes)
+
+
+@pytest.mark.parametrize("verb", ["plan", "deploy"])
+async def test_a_blocked_command_occupies_no_default_thread(stacks, pipe, verb):
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    async with asyncio.TaskGroup() as group:
+        command = group.create_task(getattr(stacks, verb)("shop", pipe.file))
+        async with pipe.blocking():
+            assert await asyncio.wait_for(asyncio.to_thread(int, "1"), 10) == 1
+            command.cancel()
+            await pipe.reader_gone()
+
+
+async def test_commands_beyond_the_limit_are_refused(stacks, pipe, monkeypatch):
+    monkeypatch.setattr(stacks_module, "COMMANDS_MAX", 1)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(stacks.plan("shop", pipe.file))
+        async with pipe.blocking():
+            with pytest.raises(Unavailable, match="try again later"):
+                await stacks.plan("other", StackFile(file=FILE))
+    assert "service other_web would be made" in await stacks.plan("other", StackFile(file=FILE))
+
+
+async def test_a_command_ends_at_its_deadline(stacks, pipe, monkeypatch):
+    monkeypatch.setattr(stackcli, "DEPLOY_S", 0.5)
+    with pytest.raises(Unavailable, match="docker stack deploy did not finish within"):
+        await stacks.plan("shop", pipe.file)
+    assert pipe.open() is None
+
+
+@pytest.mark.parametrize("verb", ["plan", "deploy"])
+async def test_a_blocked_command_ends_with_its_client_or_with_the_web_ui(tmp_path, writes, pipe, verb):
+    """A deployment outlives its client: half of it would be worse."""
+    async with contextlib.AsyncExitStack() as cleanup:
+        desk = Desk(str(tmp_path / "api.sock"), read_only=False)
+        cleanup.push_async_callback(desk.close)
+        secret = desk.sessions.open(desk.sessions.new_key("ann"), "here:1")
+        line = await Line.over(await desk.dial())
+        await line.send(wire.Asked(wire.ChangeStack("shop", verb, pipe.file.file), secret, "here:1", "127.0.0.1"))
+        async with pipe.blocking():
+            line.close()
+            if verb == "deploy":
+                await cleanup.aclose()
+            await pipe.reader_gone()
