@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.types.container import RestartPolicy
@@ -16,8 +17,10 @@ from worker.engine.containers.kit import ABOUT
 from worker.engine.containers.life import restore
 from worker.engine.containers.model import TABLE, ContainerRecord
 from worker.engine.containers.root.rootfs import Rootfs
+from worker.engine.containers.states import Status
 from worker.engine.database import copies
 from worker.engine.database import file as database
+from worker.engine.database.records import Put
 
 ALWAYS = {"restart_policy": RestartPolicy(name="always")}
 
@@ -172,3 +175,32 @@ async def test_a_removal_cut_short_is_finished(bench: Bench) -> None:
     with pytest.raises(NotFound):
         await after.inspect("web")
     assert not bench.images.holds
+
+
+@pytest.mark.parametrize("missing", ["", "upper"], ids=["directory", "writable layer"])
+@pytest.mark.parametrize("status", ["running", "restarting", "exited"])
+async def test_a_container_without_its_files_is_kept_but_not_restarted(bench: Bench, status: str, missing: str) -> None:
+    """As after `docker rm -f` on a full disk and a power loss, or with a disk that is not mounted yet."""
+    container_id = await bench.run("web", host=ALWAYS | {"binds": ["data:/data"]})
+    await bench.containers.close()
+    del bench.runtime.processes[container_id]
+    record = (await bench.records.all(TABLE, ContainerRecord))[container_id]
+    await bench.records.write(Put(TABLE, container_id, replace(record, status=Status(status))))
+    files = bench.directory / "data/containers" / container_id / missing
+    files.rename(bench.directory / "aside")
+
+    after = bench.containers = await bench.make()
+    for _ in range(2):
+        await after.returned()
+        state = (await after.inspect("web")).state
+        assert (state.status, state.pid) == ("exited", 0)
+        assert str(files) in state.error
+        assert "docker rm web" in state.error
+        assert len(bench.runtime.started) == 1
+        after = await bench.again()
+
+    (bench.directory / "aside").rename(files)
+    after = await bench.again()
+    await after.returned()
+    state = (await after.inspect("web")).state
+    assert (state.status, state.error) == ("running", "")

@@ -13,9 +13,10 @@ import asyncio
 import contextlib
 import logging
 import os
+from pathlib import Path
 
 from api.errors import NotFound, ShoalError
-from worker.engine.containers.kit import Kit
+from worker.engine.containers.kit import Kit, Layout
 from worker.engine.containers.life.attachments import Attachments
 from worker.engine.containers.life.execs import Execs
 from worker.engine.containers.life.plan import process_io
@@ -79,6 +80,8 @@ class Restorer:
         adopted = [(container, await self._adopt(container)) for container in kit.store.all() if container.running]
         alive = [container for container, process in adopted if process is not None]
         running = {container.id for container, process in adopted if process is not None and not process.ended}
+        without_files = await self._report_missing_files({container.id for container in alive})
+        adopted = [(container, process) for container, process in adopted if container.id not in without_files]
         self._due = [container for container in kit.store.all() if container.id not in running]
         await self._sweep_runtime({container.id for container in alive})
         await kit.networks.reconcile([*(container.id for container in alive), *self._unknown.ids])
@@ -90,7 +93,7 @@ class Restorer:
         for container in kit.store.all():
             if container.record.status in (Status.REMOVING, Status.DEAD) and not container.damaged:
                 await self._finish_removal(container)
-        self._apply_policies()
+        self._apply_policies(without_files)
         for container in kit.store.all():
             self._remover.after_end(container)
 
@@ -121,6 +124,32 @@ class Restorer:
         except (ShoalError, OSError) as error:
             log.error("container can't be adopted container=%s error=%s", record.id[:12], error)
             return None
+
+    async def _report_missing_files(self, alive: set[str]) -> set[str]:
+        """Mark containers whose files are missing as exited, with the reason. Returns their ids.
+
+        A power loss can lose the record of a removal that a full disk refused. But the files may as well be on a disk
+        that is not mounted, so nothing is removed, and the next start of the daemon checks again.
+        """
+        kit = self._kit
+        ids = [
+            container.id
+            for container in kit.store.all()
+            if container.id not in alive
+            and not container.damaged
+            and container.record.status not in (Status.CREATED, Status.REMOVING, Status.DEAD)
+        ]
+        missing = await kit.disk.run(_missing_directories, kit.layout, ids)
+        for container_id, path in missing.items():
+            container = kit.store.get(container_id)
+            log.error("container is not restarted, its files are missing container=%s path=%s", container_id[:12], path)
+            lost = {"exit_code": LOST_EXIT_CODE, "finished_ns": kit.clock.now_ns()} if container.running else {}
+            error = (
+                f"the container's files are missing: {path}. Restore them and start the container, or remove it with "
+                f"docker rm {container.record.name}"
+            )
+            await kit.store.save(container, status=Status.EXITED, pid=0, error=error, **lost)
+        return set(missing)
 
     async def _take_up(self, container: Container, process: Process | None) -> None:
         container.begin_run()
@@ -215,10 +244,12 @@ class Restorer:
             log.error("removal can't be finished container=%s error=%s", container.id[:12], error)
             await self._kit.store.save(container, status=Status.DEAD)
 
-    def _apply_policies(self) -> None:
+    def _apply_policies(self, excluded: set[str]) -> None:
         gate = asyncio.Semaphore(STARTS_AT_ONCE)
         for container in reversed(self._kit.store.all()):
             record = container.record
+            if record.id in excluded:
+                continue
             if record.status is Status.RESTARTING:
                 container.begin_run()
                 self._runs.restart_later(container, 0.0)
@@ -240,3 +271,14 @@ class Restorer:
                 await self._runs.start(container)
             except ShoalError as error:
                 log.warning("container can't be started container=%s error=%s", container.id[:12], error.message)
+
+
+def _missing_directories(layout: Layout, container_ids: list[str]) -> dict[str, Path]:
+    """For each container that lacks a directory of its root file system, the first such directory. Blocking."""
+    missing = {}
+    for container_id in container_ids:
+        for directory in (layout.directory, layout.upper, layout.work, layout.merged):
+            if not os.path.isdir(path := directory(container_id)):
+                missing[container_id] = path
+                break
+    return missing
