@@ -166,7 +166,7 @@ def seed(registry: str, *, timeout_s: float = 15.0) -> None:
 def _request(method: str, url: str, body: bytes | None = None, kind: str | None = None):  # type: ignore[no-untyped-def]
     headers = {"Content-Type": kind} if kind else {}
     request = urllib.request.Request(url, data=body, method=method, headers=headers)
-    return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10)
+    return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60)
 
 
 def _member(name: str, kind: bytes, mode: int) -> tarfile.TarInfo:

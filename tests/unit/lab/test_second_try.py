@@ -52,6 +52,24 @@ def test_crashes_once():
         seen.touch()
         os._exit(3)
 """
+REPORTS = """
+import pathlib
+
+def test_reports(capsys):
+    pathlib.Path("site-ran").touch()
+    with capsys.disabled():
+        print("the table of faults")
+"""
+WAITS_FOR_SITE = """
+import pathlib
+import time
+
+def test_waits():
+    deadline = time.monotonic() + 30
+    while not pathlib.Path("site-ran").exists():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+"""
 ELEVEN_FAIL = """
 import pytest
 
@@ -115,6 +133,24 @@ def test_what_passes_at_the_second_try_is_unsteady_and_the_run_is_green(tree: Pa
         "unsteady: tests/e2e/test_two.py::test_crashes_once",
     ]
     assert summary[-1] == "all ok"
+
+
+def test_the_site_stage_runs_beside_earlier_stages_and_has_a_second_try(tree: Path) -> None:
+    add(tree, "site/test_site.py", REPORTS + FAILS_ONCE)
+    add(tree, "transcripts/test_one.py", WAITS_FOR_SITE)
+    code, said, summary = run(tree, "--only", "transcripts,site")
+    assert code == 0, said
+    assert summary[:2] == ["transcripts: ok", "site: ok"]
+    assert summary[2].startswith("unsteady: tests/site/test_site.py::test_fails_once[")
+    assert "the table of faults" in said.partition("== site")[2]
+
+
+@pytest.mark.parametrize("words", [(), ("--fail-fast",)])
+def test_a_failure_of_the_site_stage_fails_the_run(tree: Path, words: tuple[str, ...]) -> None:
+    add(tree, "site/test_site.py", ALWAYS_FAILS)
+    code, _, summary = run(tree, "--only", "site", *words)
+    assert code == 1
+    assert summary == ["site: FAILED", "failed twice: tests/site/test_site.py::test_always_fails", "FAILED"]
 
 
 def test_what_fails_twice_is_named_with_both_outputs(tree: Path) -> None:

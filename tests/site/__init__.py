@@ -1,0 +1,1 @@
+"""The site test: a proxy, a web app and PostgreSQL on a swarm of five, under faults. See docs/TESTING.md."""

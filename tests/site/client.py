@@ -1,0 +1,75 @@
+"""A client outside the swarm that writes numbered rows at a fixed rate, and records the result of each request."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import itertools
+import os
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+
+from tests.site.results import INTERVAL_S, Request
+
+CONNECT_TIMEOUT_S = 2.0
+"""Short, because the kernel accepts connections however busy the machine is."""
+RESPONSE_TIMEOUT_S = 10.0
+THREADS = 100
+"""More than can be waiting at once, so that slow requests do not delay later ones."""
+CLONE_NEWNET = 0x40000000
+
+
+class Client:
+    """Sends each row once, on a new connection, from the network namespace `namespace`."""
+
+    def __init__(self, namespace: Path, address: str) -> None:
+        self.address = address
+        """The node whose published port gets the next request."""
+        self._namespace = namespace
+        self._requests: list[Future[Request]] = []
+        self._stopping = threading.Event()
+        # If a thread cannot enter the namespace, the pool runs nothing: no request leaves from the machine's network.
+        self._pool = ThreadPoolExecutor(THREADS, "site-request", initializer=self._enter_namespace)
+        self._scheduler = threading.Thread(target=self._schedule, name="site-client")
+
+    def start(self) -> None:
+        self._scheduler.start()
+
+    def stop(self) -> None:
+        """Send no more requests, and wait for those in flight."""
+        self._stopping.set()
+        self._scheduler.join()
+        self._pool.shutdown()
+
+    def completed(self) -> list[Request]:
+        """The requests that have a result, in the order of sending."""
+        return [request.result() for request in self._requests.copy() if request.done()]
+
+    def _enter_namespace(self) -> None:
+        with self._namespace.open() as namespace:
+            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), self._namespace)
+
+    def _schedule(self) -> None:
+        rows = itertools.count(1)
+        while not self._stopping.wait(INTERVAL_S):
+            self._requests.append(self._pool.submit(_write, self.address, next(rows)))
+
+
+def _write(address: str, row: int) -> Request:
+    sent = time.monotonic()
+    try:
+        with contextlib.closing(HTTPConnection(address, 80, timeout=CONNECT_TIMEOUT_S)) as connection:
+            connection.connect()
+            connection.sock.settimeout(RESPONSE_TIMEOUT_S)
+            connection.request("POST", f"/rows/{row}")
+            response = connection.getresponse()
+            body = response.read().decode(errors="replace")
+    except (OSError, HTTPException) as error:
+        return Request(row, sent, error=type(error).__name__)
+    if response.status != 201:
+        return Request(row, sent, error=f"HTTP {response.status}")
+    return Request(row, sent, served_by=body)

@@ -1,0 +1,153 @@
+"""The faults and their limits. To add a fault, write a function and list it in `FAULTS`.
+
+A function applies its fault to a site that serves, and undoes it. The test then waits until the site has recovered.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, Site
+from tests.site.results import Limit
+
+DAEMON_DOWN_S = 30
+
+
+@dataclass(frozen=True)
+class Fault:
+    name: str
+    apply: Callable[[Site], None]
+    limit: Limit
+    full_only: bool = False
+
+
+def rolling_update(site: Site) -> None:
+    site.version = str(int(site.version) + 1)
+    site.docker("service", "update", "--detach", "--env-add", f"VERSION={site.version}", APP)
+
+    def updated() -> bool:
+        environments = [task["Spec"]["ContainerSpec"]["Env"] for task in site.tasks(APP)]
+        return environments == [[f"VERSION={site.version}"]] * len(NODES) and site.update_state(APP) == "completed"
+
+    site.wait(updated, "the update to complete")
+
+
+def failed_update(site: Site) -> None:
+    site.docker("service", "update", "--detach", "--env-add", "VERSION=broken", APP)
+    site.wait(lambda: site.update_state(APP) == "rollback_completed", "the rollback to complete")
+
+
+def drain_worker(site: Site) -> None:
+    site.ensure_app_task(site.other_worker)
+    _drain(site, site.other_worker)
+    site.wait_serving()
+    _activate(site, site.other_worker)
+
+
+def drain_database_node(site: Site) -> None:
+    _drain(site, site.database_node)
+    _activate(site, site.database_node)
+
+
+def partition_worker(site: Site) -> None:
+    site.ensure_app_task(site.other_worker)
+    _isolate(site, site.other_worker)
+    site.wait_serving()
+    site.lab.heal()
+
+
+def partition_database_node(site: Site) -> None:
+    """The node returns with the old server running and a new task assigned."""
+    _isolate(site, site.database_node)
+    site.lab.heal()
+
+
+def power_off_worker(site: Site) -> None:
+    _fail_over(site, site.other_worker)
+
+
+def power_off_leader(site: Site) -> None:
+    _fail_over(site, site.leader())
+
+
+def power_off_database_node(site: Site) -> None:
+    _power_off(site, site.database_node)
+    site.lab.start(site.database_node, timeout_s=DEADLINE_S)
+
+
+def kill_daemon_of_database_node(site: Site) -> None:
+    """As after a partition, but the old server is reachable all the time."""
+    _kill_daemon(site, site.database_node)
+
+
+def kill_daemon_of_leader(site: Site) -> None:
+    _kill_daemon(site, site.leader())
+
+
+def restart_database(site: Site) -> None:
+    """A damaged volume may show only when a server starts from it."""
+    (old,) = site.tasks(DATABASE)
+    site.docker("service", "update", "--detach", "--force", DATABASE)
+    site.wait(lambda: any(task["ID"] != old["ID"] for task in site.tasks(DATABASE)), "a new database task")
+
+
+def _drain(site: Site, node: str) -> None:
+    site.avoid(node)
+    site.docker("node", "update", "--availability", "drain", node)
+    site.wait(lambda: not site.get("/containers/json", node), f"the containers of {node} to stop")
+
+
+def _activate(site: Site, node: str) -> None:
+    site.docker("node", "update", "--availability", "active", node)
+
+
+def _isolate(site: Site, node: str) -> None:
+    site.avoid(node)
+    site.lab.partition([node], [other for other in NODES if other != node])
+    site.wait_down(node)
+
+
+def _power_off(site: Site, node: str) -> None:
+    site.avoid(node)
+    site.lab.power_off(node)
+    site.wait_down(node)
+
+
+def _fail_over(site: Site, node: str) -> None:
+    """The site must serve again without the node."""
+    site.ensure_app_task(node)
+    _power_off(site, node)
+    site.wait_serving()
+    site.lab.start(node, timeout_s=DEADLINE_S)
+
+
+def _kill_daemon(site: Site, node: str) -> None:
+    site.avoid(node)
+    site.lab.kill(node)
+    restart_at = time.monotonic() + DAEMON_DOWN_S
+    site.wait_down(node)
+    time.sleep(max(0.0, restart_at - time.monotonic()))
+    site.lab.start(node, timeout_s=DEADLINE_S)
+
+
+# A planned change of the app fails no request. The other limits leave a wide margin for a busy machine.
+NO_FAILURE = Limit(failed=0)
+FAILOVER = Limit(outage_s=60)
+DATABASE_DOWN = Limit(outage_s=120)
+
+FAULTS = (
+    Fault("rolling update", rolling_update, NO_FAILURE),
+    Fault("failed update", failed_update, NO_FAILURE),
+    Fault("drain of a worker", drain_worker, NO_FAILURE),
+    Fault("partition of a worker", partition_worker, FAILOVER, full_only=True),
+    Fault("power loss of a worker", power_off_worker, FAILOVER),
+    Fault("power loss of the leader", power_off_leader, FAILOVER),
+    Fault("shoald killed for 30 s on the leader", kill_daemon_of_leader, FAILOVER, full_only=True),
+    Fault("drain of the database's node", drain_database_node, DATABASE_DOWN, full_only=True),
+    Fault("power loss of the database's node", power_off_database_node, DATABASE_DOWN, full_only=True),
+    Fault("partition of the database's node", partition_database_node, DATABASE_DOWN),
+    Fault("shoald killed for 30 s on the database's node", kill_daemon_of_database_node, DATABASE_DOWN),
+    Fault("restart of the database", restart_database, DATABASE_DOWN),  # keep it last: it checks the volume
+)

@@ -1,0 +1,73 @@
+"""Real programs serve a client while faults are applied, and no acknowledged row is lost."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Sequence
+
+import pytest
+
+from lab.lab import running
+from tests.site import images, packages, results
+from tests.site.deployment import DEADLINE_S, MANAGERS, NODES, WORKERS, Site, deployed, image_names
+from tests.site.faults import FAULTS, Fault
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
+LAB = f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-site"
+ONLY = os.environ.get("SHOAL_SITE_FAULTS", "")
+"""A regular expression that selects faults by name."""
+
+
+def test_short_form(capsys: pytest.CaptureFixture[str]) -> None:
+    run_site("nginx", [fault for fault in FAULTS if not fault.full_only], capsys)
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches Traefik from conda-forge")
+def test_full_form(capsys: pytest.CaptureFixture[str]) -> None:
+    run_site("traefik", FAULTS, capsys)
+
+
+def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str]) -> None:
+    faults = [fault for fault in faults if re.search(ONLY, fault.name)]
+    assert faults, f"no fault of this form matches SHOAL_SITE_FAULTS={ONLY}"
+    images.build_missing(image_names(proxy))
+    periods: list[tuple[Fault, float, float]] = []
+    with (
+        running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S) as lab,
+        deployed(lab, proxy) as site,
+    ):
+        try:
+            for fault in faults:
+                start = time.monotonic()
+                try:
+                    fault.apply(site)
+                    site.wait_recovered()
+                finally:
+                    periods.append((fault, start, time.monotonic()))
+                check_data(site, fault.name)
+        finally:
+            site.client.stop()
+            requests = site.client.completed()
+            costs = [(fault, end - start, results.impact(requests, start, end)) for fault, start, end in periods]
+            with capsys.disabled():
+                print(f"\nsite test with {proxy}")
+                print(results.table((fault.name, duration_s, cost) for fault, duration_s, cost in costs))
+        acknowledged = check_data(site, "at the end")
+        with capsys.disabled():
+            print(f"all {acknowledged} acknowledged rows are stored exactly once")
+        exceeded = [f"{fault.name}: {problem}" for fault, _, cost in costs for problem in cost.exceeded(fault.limit)]
+        assert not exceeded, "\n".join(exceeded)
+        for node in NODES:
+            _, found, rest = lab.log(node).read_text(errors="replace").partition("Traceback (most recent call last)")
+            assert not found, f"the log of {node} has a traceback{rest[:4000]}"
+
+
+def check_data(site: Site, when: str) -> int:
+    """Fail if a row is lost or duplicated, or if two servers shared the volume. Returns the number of rows checked."""
+    requests = site.client.completed()  # before the query: the client may still be writing
+    problems = results.row_problems(requests, site.stored_rows()) + results.overlaps(site.database_runs())
+    assert not problems, f"{when}: {'; '.join(problems)}"
+    return sum(not request.error for request in requests)
