@@ -54,6 +54,7 @@ from manager.forward import LeaderLink
 from manager.founding import Founding, own_identity
 from manager.guests import Guests
 from manager.leadership import Leadership, Loops
+from manager.logfiles import LOG_FILE
 from manager.logs import ServiceLogs
 from manager.lookout import Lookout
 from manager.membership import Membership, new_raft_id
@@ -72,6 +73,7 @@ from manager.settings import DEFAULT, raft_settings
 from manager.settling import Settling
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.troubles import Split
 from manager.visits import Visits
 from raft.errors import NotLeader
 from raft.node import RaftConfig, RaftNode
@@ -80,7 +82,6 @@ from raft.transport.grpc import GrpcTransport
 
 log = logging.getLogger(__name__)
 
-LOG_FILE = "raft.db"
 CERTIFICATES = "certificates"
 JOIN_TIMEOUT_S, JOIN_PAUSE_S = 30.0, 0.5
 STOP_GRACE_S = 0.5
@@ -174,6 +175,30 @@ class Manager:
             for node in self.store.view().all(Node)
             if node.manager_status is not None
         ]
+
+    def holds_membership(self) -> bool:
+        """Whether this node is to stay a manager by its own log, and has, or may soon have, a quorum behind that."""
+        if self._parts is None:
+            return False
+        status, node = self._parts.raft.status(), self.store.view().get(Node, self._identity.node_id)
+        demoted = node is not None and node.spec.role == "worker"
+        return status.expects_quorum and not status.removed and not demoted
+
+    def is_outsider(self, addr: str) -> bool:
+        """Whether this swarm began with `--force-new-cluster`, has a leader, and has no manager at `addr`."""
+        if self._parts is None or addr == self._config.advertise_addr:
+            return False
+        status = self._parts.raft.status()
+        return status.forced and bool(status.leader_id) and all(each.addr != addr for each in status.members.values())
+
+    def rival_addr(self) -> str:
+        """The address of a manager that `--force-new-cluster` removed here and that was seen to lead the old swarm
+        since; "" if there is none."""
+        rival = self._parts.raft.status().rival if self._parts is not None else 0
+        return (self._transport.address(rival) or "an unknown address") if rival else ""
+
+    def _split(self) -> Split:
+        return Split(self.rival_addr(), self.raft.status().seceded)
 
     async def settled(self) -> None:
         """Wait (not for long) until this node's own record has come to rest, and Raft counts on its vote."""
@@ -291,12 +316,12 @@ class Manager:
         link = LeaderLink(raft, self._channel, self._heard_of_move)
         settling = Settling(self.store).handlers(writes.handlers())
         keepers = {**RootKeeper(self.store).handlers(), **PayloadWrites(self.store).handlers()}
-        dispatcher = Dispatcher(self.store, lambda: _not_leader(raft))
+        dispatcher = Dispatcher(self.store, lambda: _not_leader(raft), self.rival_addr)
         ours: ops.Handlers = {ops.Summon: dispatcher.summons.summon, ops.GetUses: dispatcher.get_uses}
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
         lookout = Lookout(self.store, link.execute)
-        pictures = Pictures(self.store, lambda: raft.status().leader_id, lookout)
+        pictures = Pictures(self.store, lambda: raft.status().leader_id, lookout, self._split)
         visits = Visits(self._config.advertise_addr, link.execute)
         control = Control(self.store, link, self._identity.node_id, logs, pictures, visits)
         registry = Registry(self.store, link)

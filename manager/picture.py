@@ -22,7 +22,7 @@ from manager.marks import changed, is_shown, node_mark, service_mark, task_mark,
 from manager.operations import Uses
 from manager.store.store import Store
 from manager.store.watch import Changes
-from manager.troubles import Sight, is_sound, judge, of_service, with_reason
+from manager.troubles import Sight, Split, is_sound, judge, of_service, with_reason
 
 PAUSE_S = 0.25
 """Changes within this time are told together."""
@@ -42,11 +42,14 @@ T = TypeVar("T")
 class Pictures:
     """One for a manager's life."""
 
-    def __init__(self, store: Store, leader: Callable[[], int], lookout: Lookout) -> None:
+    def __init__(
+        self, store: Store, leader: Callable[[], int], lookout: Lookout, split: Callable[[], Split] = Split
+    ) -> None:
         """`leader`: the Raft id of the leading manager, as known here; 0 without a leader."""
         self._store = store
         self._leader = leader
         self._lookout = lookout
+        self._split = split
         self._uses: Uses = {}
         """As last told."""
         self._suspects: set[str] = set()
@@ -132,7 +135,7 @@ class Pictures:
             self._tell(PictureMessage(troubles=found))
 
     def _sight(self, uses: Uses) -> Sight:
-        return Sight(self._leading(), self._lookout.silent, uses, self._lookout.falls.times)
+        return Sight(self._leading(), self._lookout.silent, uses, self._lookout.falls.times, self._split())
 
     def troubles(self, uses: Uses) -> list[Trouble]:
         """All that is wrong now; see `manager.troubles`."""

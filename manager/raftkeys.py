@@ -122,6 +122,16 @@ class RaftKeys:
         self._keys = keys
 
 
+def sealed_again(stored: bytes, vault: Vault) -> bytes | None:
+    """The content of a file of keys, sealed by an open vault; None if it is damaged or sealed by another vault."""
+    try:
+        content = msgspec.json.decode(stored, type=_File)
+        keys = vault.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
+    except (msgspec.MsgspecError, Unauthorized):
+        return None
+    return msgspec.json.encode(_File(wrapped=LOCKED, sealed=vault.seal(keys)))
+
+
 def set_aside(directory: Path) -> None:
     """Rename unreadable files."""
     for path in Twice.beside(directory, FILE):

@@ -11,17 +11,13 @@ from pathlib import Path
 
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
 from base.clock import Clock
-from base.twice import aside_name
 from ca.vault import Vault
-from manager import raftkeys
-from manager.manager import CERTIFICATES, LOG_FILE, raft_keys
+from manager import archive, raftkeys
+from manager.logfiles import LOG_FILE
+from manager.manager import CERTIFICATES, raft_keys
 from raft import recovery
 from raft.errors import StorageCorrupt
-from raft.storage.mark import SUFFIX as MARK
 from raft.storage.sqlite import SqliteStorage
-
-PARTS = ("", "-wal", "-shm", MARK)
-"""The log's files: their names after `raft.db`."""
 
 
 def check_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> int:
@@ -61,23 +57,16 @@ def fault_of_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> s
 
 def lay_log_aside(state_dir: Path, clock: Clock, vault: Vault | None = None) -> None:
     """Rename an unusable log, so this node can join its managers as a new member; likewise unreadable keys. Blocks."""
-    path = state_dir / LOG_FILE
-    aside = aside_name(path, "unused")
-    # the database first: without the other files it would be an older log without any sign of its age
-    for part in PARTS:
-        file = path.with_name(path.name + part)
-        if file.exists():
-            file.rename(aside.with_name(aside.name + part))
+    archive.set_aside(state_dir)
     try:
         raft_keys(state_dir, clock, vault)
     except (Internal, Unauthorized):
         raftkeys.set_aside(state_dir / CERTIFICATES)
 
 
-def remove_log(state_dir: Path) -> None:
-    """Remove the log of a former manager, with its keys. Files laid aside stay."""
-    for part in PARTS:
-        (state_dir / f"{LOG_FILE}{part}").unlink(missing_ok=True)
+def retire_log(state_dir: Path) -> None:
+    """Set the log of a former manager aside with its keys; a later promotion begins with new keys."""
+    archive.set_aside(state_dir)
     raftkeys.forget(state_dir / CERTIFICATES)
 
 

@@ -34,6 +34,15 @@ RENEWAL_SHARE: Final = 0.15
 PAUSED: Final = {phases.PAUSED: "update paused", phases.ROLLBACK_PAUSED: "rollback paused"}
 
 
+class Split(msgspec.Struct, frozen=True):
+    """Signs of a second swarm with this swarm's identity, after `--force-new-cluster` or `shoald restore`."""
+
+    rival_addr: str = ""
+    """On the manager that was forced: the leader of the old swarm."""
+    seceded: Collection[int] = ()
+    """In the old swarm: the Raft ids of managers that were forced."""
+
+
 class Sight(msgspec.Struct, frozen=True):
     """What the store does not tell."""
 
@@ -44,11 +53,12 @@ class Sight(msgspec.Struct, frozen=True):
     uses: Mapping[str, NodeUse] = msgspec.field(default_factory=dict)
     falls: Mapping[str, Sequence[int]] = msgspec.field(default_factory=dict)
     """By node: the times of its losses, ns."""
+    split: Split = Split()
 
 
 def judge(view: View, services: Sequence[Service], sight: Sight, now: int) -> list[Trouble]:
     """The troubles of the swarm, of all its nodes, and of `services`; the worst first."""
-    found = [*_leaderless(sight), *_nodes(view, sight, now)]
+    found = [*_leaderless(sight), *_split(view, sight.split), *_nodes(view, sight, now)]
     return found + [trouble for each in services for trouble in of_service(view, each, now)]
 
 
@@ -58,8 +68,30 @@ def _leaderless(sight: Sight) -> Iterator[Trouble]:
             about="managers",
             what="No manager leads",
             why="nothing can be changed until most managers are back; tasks run on",
-            cure="bring managers back; if they are lost for good: docker swarm init --force-new-cluster",
+            cure="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
+            "reach. Only if most managers are lost for good: docker swarm init --force-new-cluster",
         )
+
+
+def _split(view: View, split: Split) -> Iterator[Trouble]:
+    if split.rival_addr:
+        yield Trouble(
+            about="membership",
+            what=f"A new cluster was forced here, but the old swarm was still running, led from {split.rival_addr}",
+            why="there are two swarms; this one takes no nodes from the old one",
+            cure="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
+            "the old managers, then run docker swarm init --force-new-cluster here again",
+        )
+    for node in view.all(Node) if split.seceded else ():
+        if node.manager_status is not None and node.manager_status.raft_id in split.seceded:
+            yield _of_node(
+                node,
+                "membership",
+                f"Manager {_name(node)} has forced a new cluster, and runs a second swarm",
+                "this swarm has a quorum and ignores it",
+                f"docker swarm leave --force on {_name(node)}; here: docker node demote {node.id}, "
+                f"docker node rm --force {node.id}; then join it again",
+            )
 
 
 # --- nodes ------------------------------------------------------------------------------------------------------------

@@ -16,20 +16,26 @@ from raft.storage.contract import Storage
 def found_anew(storage: Storage, addr: str) -> None:
     """Make the owner of this log the only voter, listening at `addr`. Durable on return.
 
-    All other members count as removed, and a returning member is told so. The storage must not be in use. Raises
-    StorageCorrupt for a broken log and for a log without owner.
+    All other members count as removed, and a returning member without a quorum is told so (raft/core/removal.py). The
+    storage must not be in use. Raises StorageCorrupt for a broken log and for a log without owner.
     """
     raft_id = storage.raft_id()
     if raft_id is None:
         raise StorageCorrupt("there is no raft log to begin anew from")
-    stored = storage.load()
+    hard_state, entry = forced_change(storage.load(), raft_id, addr)
+    storage.save(hard_state, None, (entry,))
+
+
+def forced_change(stored: Stored, raft_id: int, addr: str) -> tuple[HardState, Entry]:
+    """The state and the entry that make `raft_id` the only voter. Pure."""
     now = latest_membership(stored)
     others = sorted(set(now.all()) - {raft_id})
-    alone = Membership(voters={raft_id: addr}, removed=(*now.removed, *others))
     last = stored.entries[-1].index if stored.entries else stored.base_index
+    last_term = stored.entries[-1].term if stored.entries else stored.base_term
+    evicted = now.evicted | dict.fromkeys(others, (last_term, last))
+    alone = Membership(voters={raft_id: addr}, removed=(*now.removed, *others), evicted=evicted)
     term = stored.hard_state.term + 1
-    entry = Entry(last + 1, term, EntryKind.CHANGE, encode(alone))
-    storage.save(HardState(term=term, vote=raft_id, commit=last + 1), None, (entry,))
+    return HardState(term=term, vote=raft_id, commit=last + 1), Entry(last + 1, term, EntryKind.CHANGE, encode(alone))
 
 
 def latest_membership(stored: Stored) -> Membership:

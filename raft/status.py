@@ -43,6 +43,14 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[int, Member]
     former: frozenset[int]
     """Ids of former members, never to be used again."""
+    expects_quorum: bool = True
+    """False after a long time without a leader (raft/core/removal.py)."""
+    forced: bool = False
+    """This group began with a forced removal of other members."""
+    rival: int = 0
+    """One of those members, if it was seen to lead the old group since."""
+    seceded: frozenset[int] = frozenset()
+    """Members that have forced a group of their own, as far as they have said so."""
 
 
 def leadership_of(core: Raft, applied: int) -> LeadershipChange:
@@ -84,4 +92,8 @@ def status_of(core: Raft, applied: int, is_leader: bool) -> Status:
         removed=core.removed,
         members=members,
         former=frozenset(core.membership.removed),
+        expects_quorum=core.claims.expects_quorum,
+        forced=bool(core.membership.evicted),
+        rival=core.former.rival,
+        seceded=frozenset(core.claims.refuted & members.keys()),
     )

@@ -11,6 +11,7 @@ Format: `SHOALBK1`, a salt, a nonce, then MessagePack sealed with AES-256-GCM un
 from __future__ import annotations
 
 import argparse
+import asyncio
 import fcntl
 import os
 import secrets
@@ -19,6 +20,7 @@ import sqlite3
 import tempfile
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -33,15 +35,18 @@ from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
 from base.twice import aside_name
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
+from ca.tls import channel
 from ca.vault import FILE as LOCK_FILE
 from ca.vault import Vault
 from daemon.commands.unixhttp import UnixConnection
 from daemon.config import Config
 from daemon.hosts import DEFAULT_HOST, split_host
+from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
-from manager.manager import CERTIFICATES, LOG_FILE
+from manager.logfiles import LOG_FILE
+from manager.manager import CERTIFICATES
 from manager.raftkeys import FILE as KEYS_FILE
-from manager.recovery import check_log, found_anew
+from manager.recovery import addresses, check_log, found_anew
 
 MAGIC = b"SHOALBK1"
 SALT_BYTES, NONCE_BYTES = 16, 12
@@ -91,9 +96,11 @@ def run_restore(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises ShoalError."""
     parser = _parser("restore", "Begin anew from a manager's backup.")
     parser.add_argument("--advertise-addr", default="", help="address:port, where it is not the old one")
+    parser.add_argument("--force", action="store_true", help="restore even if the old swarm still has a leader")
     given = parser.parse_args(list(words))
     unlock_key = _unlock_key(given.unlock_key_file)
-    found = restore(given.data_root, given.file, _secret(given.key_file), given.advertise_addr, unlock_key)
+    secret = _secret(given.key_file)
+    found = restore(given.data_root, given.file, secret, given.advertise_addr, unlock_key, force=given.force)
     unlock = "unlock it (docker swarm unlock), " if LOCK in found.files else ""
     return (
         f"restored node {found.node_id} as it was at {rfc3339nano(found.created)}, as the only manager of its swarm; "
@@ -225,11 +232,13 @@ def _checked(copy: Path, vault: Vault) -> Backup:
 # --- restoring ---------------------------------------------------------------------------------------------------
 
 
-def restore(data_root: Path, source: Path, secret: bytes, advertise_addr: str = "", unlock_key: str = "") -> Backup:
+def restore(
+    data_root: Path, source: Path, secret: bytes, advertise_addr: str = "", unlock_key: str = "", *, force: bool = False
+) -> Backup:
     """Put a backup in its place for shoald, as the only manager of its swarm. All or nothing.
 
-    Raises Conflict if the data root has a swarm already, InvalidArgument for a wrong key or a damaged file. Files
-    sealed by autolock stay sealed.
+    Raises Conflict if the data root has a swarm already or, without `force`, if the backup's managers still have a
+    leader; InvalidArgument for a wrong key or a damaged file. Files sealed by autolock stay sealed.
     """
     backup = read(source, secret)
     data_root.mkdir(parents=True, exist_ok=True)
@@ -238,11 +247,11 @@ def restore(data_root: Path, source: Path, secret: bytes, advertise_addr: str = 
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(f"shoald runs on {data_root}: stop it first") from None
-        _place(data_root, source, backup, advertise_addr, unlock_key)
+        _place(data_root, source, backup, advertise_addr, unlock_key, force)
     return backup
 
 
-def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, unlock_key: str) -> None:
+def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, unlock_key: str, force: bool) -> None:
     state_dir, fresh = data_root / "swarm", data_root / "swarm.restored"
     if is_member(state_dir):
         raise Conflict(
@@ -260,9 +269,12 @@ def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, u
         state = read_state(fresh)
         if state is None:
             raise InvalidArgument(f"{source}: state.json is missing")
+        vault, old = _opened(fresh, unlock_key, str(source)), state
         state = _addressed(state, advertise_addr)
+        if not force:
+            _refuse_live_swarm(fresh, old, vault)
         write_state(fresh, state)
-        found_anew(fresh, state.advertise_addr, SystemClock(), _opened(fresh, unlock_key, str(source)))
+        found_anew(fresh, state.advertise_addr, SystemClock(), vault)
         for path in [*fresh.rglob("*"), fresh]:
             _sync(path)
         if state_dir.exists():  # the remains of a state without its state.json
@@ -271,6 +283,19 @@ def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, u
         _sync(data_root)
     finally:
         shutil.rmtree(fresh, ignore_errors=True)
+
+
+def _refuse_live_swarm(state_dir: Path, state: NodeState, vault: Vault) -> None:
+    """Ask the backup's managers, as the backup's node. Its own old address counts too: that host may still run."""
+    identity = IdentityStore(state_dir / CERTIFICATES, vault).load()
+    if identity is None:
+        raise InvalidArgument(f"the backup has no {CERTIFICATE}")
+    addrs = {state.advertise_addr, *state.remote_managers, *addresses(state_dir, SystemClock(), vault)[1]}
+    probe = live_leader(addrs, lambda addr: channel(addr, identity, identity.root_pem))
+    with ThreadPoolExecutor(1) as thread:  # the caller may have an event loop of its own
+        leader = thread.submit(asyncio.run, probe).result()
+    if leader:
+        raise Conflict(STILL_LED.format(leader=leader, command="a restore", override="add --force"))
 
 
 def _addressed(state: NodeState, advertise_addr: str) -> NodeState:

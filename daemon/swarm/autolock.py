@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from pathlib import Path
 
 from ca.vault import Vault
+from manager import archive
 from manager.manager import Manager
 
 
 class Autolock:
     """Of one membership."""
 
-    def __init__(self, vault: Vault, save_identity: Callable[[], None]) -> None:
-        """`save_identity` writes the node's key as the vault says."""
+    def __init__(self, vault: Vault, save_identity: Callable[[], None], directory: Path) -> None:
+        """`save_identity` writes the node's key as the vault says; `directory` is the membership's."""
+        self._directory = directory
         self._vault = vault
         self._save_identity = save_identity
         self._applied = False
@@ -39,6 +42,7 @@ class Autolock:
             if self._vault.lock(unlock_key) or not self._applied:
                 self._save_identity()
                 reseal()
+                archive.reseal(self._directory, self._vault)
         elif self._vault.there:
             self._vault.release()
             reseal()

@@ -33,8 +33,10 @@ from daemon.swarm.addresses import addressed, interface_addresses, resolve_remot
 from daemon.swarm.info import swarm_info
 from daemon.swarm.node import SwarmMember
 from daemon.swarm.returning import completed, found_again
+from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
 from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
+from manager import archive
 from manager.founding import found
 from manager.manager import Manager
 from manager.recovery import found_anew
@@ -224,6 +226,10 @@ class Membership:
         if member.identity.role != "manager":
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
         state = self._addresses(request, kept=member.state)
+        known = {*member.state.remote_managers, *(addr for _, addr in member.remote_managers())}
+        if member.manager is not None and (rival := member.manager.rival_addr()):
+            known.add(rival)
+        await check_force_new_cluster(self._directory, known - {member.state.advertise_addr}, member.connect)
         await member.stop()
         self._member = None
         try:
@@ -330,7 +336,7 @@ class Membership:
         except BaseException:
             await member.stop()
             self._happened(Event.FAILED)
-            self._wipe()
+            self._wipe(keep_logs=False)  # this attempt made the log, and no client was ever answered from it
             raise
         self._member = member
         self._happened(Event.STARTED)
@@ -356,8 +362,8 @@ class Membership:
             except (ShoalError, TimeoutError) as error:
                 log.warning("left without the other managers' consent error=%s", str(error) or "no answer in time")
 
-    def _wipe(self) -> None:
-        files.remove(self._directory)
+    def _wipe(self, *, keep_logs: bool = True) -> None:
+        files.remove(self._directory, archive.move_out if keep_logs else None)
         self._vault.remove()
 
 

@@ -31,11 +31,12 @@ from ca.tls import channel
 from ca.vault import Vault
 from daemon.swarm.addresses import interface_addresses, way_home
 from daemon.swarm.autolock import Autolock
+from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
 from manager.founding import Founding
 from manager.manager import Manager, ManagerConfig
-from manager.recovery import fault_of_log, lay_log_aside, remove_log
+from manager.recovery import fault_of_log, lay_log_aside, retire_log
 from manager.telling import Tell, tell_changes, tell_leaders, tell_reachability
 from raft.errors import StorageCorrupt
 from worker.agent.agent import Agent
@@ -93,7 +94,7 @@ class SwarmMember:
         self._tell = tell
         self._vault = vault
         self._identities = IdentityStore(directory / "certificates", vault)
-        self._autolock = Autolock(vault, lambda: self._identities.save(self.identity))
+        self._autolock = Autolock(vault, lambda: self._identities.save(self.identity), directory)
         self._owner = TaskOwner("swarm-member")
         self._role_lock = asyncio.Lock()
         self.manager: Manager | None = None
@@ -111,7 +112,7 @@ class SwarmMember:
                 description(), root_digest=self.identity.root_digest, data_path_addr=self.state.data_path_addr
             ),
             managers=seeds,
-            connect=self._connect,
+            connect=self.connect,
             engine=engine,
             directory=directory,
             clock=clock,
@@ -119,6 +120,7 @@ class SwarmMember:
             heard=self._heard,
             use=HostUse(directory),
             spare=spare,
+            check=SessionGuard(lambda: self.manager, self.connect, clock).check,
         )
         self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)
 
@@ -222,7 +224,8 @@ class SwarmMember:
 
     # --- following the swarm ------------------------------------------------------------------------------------
 
-    def _connect(self, addr: str) -> grpc.aio.Channel:
+    def connect(self, addr: str) -> grpc.aio.Channel:
+        """A channel to a manager, as this node."""
         return channel(self._way_to(addr), self.identity, self.identity.root_pem)
 
     def _way_to(self, addr: str) -> str:
@@ -257,11 +260,14 @@ class SwarmMember:
     async def _renew(self, identity: Identity) -> Identity:
         addrs = [self._way_to(addr) for addr in self._manager_addrs()]
         try:
-            return await client.renew_any(addrs, identity, self._clock.now_ns())
+            fresh = await client.renew_any(addrs, identity, self._clock.now_ns())
         except ShoalError:
             if self.manager is not None and self._clock.now_ns() >= identity.expires_ns:
                 return self.manager.renew_own()
             raise
+        if fresh.role != "manager" and self.manager is not None and self.manager.holds_membership():
+            raise Unavailable("a manager issued a worker's certificate, but the quorum has not demoted this node")
+        return fresh
 
     def _manager_addrs(self) -> Sequence[str]:
         own = [self.state.advertise_addr] if self.manager is not None else []
@@ -385,10 +391,10 @@ class SwarmMember:
             group.create_task(tell_reachability(silences, manager.store, self._tell), name="events/reachability")
 
     async def _stop_manager(self) -> None:
-        """For good: the log is removed."""
+        """For good: the log is set aside."""
         task, self._manager_task = self._manager_task, None
         if task is not None:
             await cancel_and_wait(task)
         self.manager, self._log = None, RaftLog.USABLE
-        remove_log(self._directory)
+        retire_log(self._directory)
         self._autolock.release()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -101,13 +101,18 @@ def settle(directory: Path) -> None:
     sync_directory(directory)
 
 
-def remove(directory: Path) -> None:
-    """Remove a membership. A crash in the middle leaves the mark, so that the next start goes on."""
+def remove(directory: Path, rescue: Callable[[Path], None] | None = None) -> None:
+    """Remove a membership. A crash in the middle leaves the mark, so that the next start goes on.
+
+    `rescue` first moves out of the directory what must be kept.
+    """
     if not directory.exists():
         return
     with suppress(OSError):  # a disk that is full is no reason to keep all of it
         begin(directory)
     _kept(directory).remove()
+    if rescue is not None:
+        rescue(directory)
     for path in directory.iterdir():
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

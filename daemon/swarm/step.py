@@ -142,7 +142,7 @@ class Action(enum.Enum):
     START = "start"
     LAY_LOG_ASIDE = "lay log aside"
     REMOVE_LOG = "remove log"
-    """After the manager's end."""
+    """End the manager, and take its log out of use: the log is set aside with its keys."""
 
 
 _MANAGER: Mapping[RoleEvent, Mapping[RaftLog, tuple[Action, ...]]] = {

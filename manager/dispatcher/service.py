@@ -71,7 +71,11 @@ SWARM_TABLES = frozenset({"nodes", "clusters"})
 class Dispatcher:
     """Lives as long as its manager; `run` lasts for a term as leader."""
 
-    def __init__(self, store: Store, not_leader: Callable[[], errors.Unavailable]) -> None:
+    def __init__(
+        self, store: Store, not_leader: Callable[[], errors.Unavailable], rival_addr: Callable[[], str] = str
+    ) -> None:
+        """`rival_addr`: the leader of the old swarm, if this swarm was forced beside it."""
+        self._rival_addr = rival_addr
         self._store = store
         self._not_leader = not_leader
         self.figures = Figures()
@@ -158,6 +162,7 @@ class Dispatcher:
     async def session(self, request: SessionRequest, peer: Peer) -> AsyncIterator[SessionMessage]:
         """Register a node and keep it informed about the swarm."""
         self._require_leader()
+        self._refuse_node_of_rival(peer.node_id)
         session = self._sessions.open(peer.node_id)
         try:
             await self._register(peer, request.description)
@@ -242,6 +247,12 @@ class Dispatcher:
                 self._draining.close(peer.node_id, progress)
 
     # --- nodes --------------------------------------------------------------------------------------------------
+
+    def _refuse_node_of_rival(self, node_id: str) -> None:
+        """A node that is down here works for the old swarm: a session would replace its tasks."""
+        node = self._store.view().get(Node, node_id)
+        if node is not None and node.status.state is NodeState.DOWN and (rival := self._rival_addr()):
+            raise errors.Unavailable(f"this manager forced a new cluster, but the node's swarm has a leader at {rival}")
 
     async def _register(self, peer: Peer, description: NodeDescription) -> None:
         self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())

@@ -208,6 +208,8 @@ class Leadership:
         return True
 
     def _accepted(self, message: AppendReply, progress: Progress) -> None:
+        if message.index > self._raft.log.last:
+            return  # from another log: the peer has forced a new group
         news = progress.accepted(message.index, self._raft.log.first)
         if news and self._maybe_commit() and self._raft.role is not self:
             return

@@ -31,6 +31,11 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     promote_lag_max: int = 64
     """How many entries a learner may lack and still be made a voter (thesis §4.2.1)."""
 
+    @property
+    def removal_grace_ticks(self) -> int:
+        """How long a member looks for a quorum before a removal that the quorum may never have committed counts."""
+        return 30 * self.election_tick
+
     def validate(self) -> Limits:
         """Raises InvalidArgument for contradicting values."""
         for name in self.__struct_fields__:

@@ -20,6 +20,9 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Learners get the log and have no vote."""
     removed: tuple[int, ...] = ()
     """Ids of former members; never used again."""
+    evicted: dict[int, tuple[int, int]] = {}
+    """Former members that no quorum removed (raft/recovery.py), each with the term and index of the last entry before
+    the forced change."""
 
     def addr(self, raft_id: int) -> str | None:
         """A member's address; None for other ids."""
@@ -77,15 +80,15 @@ def changed(now: Membership, change: Change) -> Membership:
         if raft_id in voters:
             raise Conflict(f"raft member {raft_id:x} is a voter already")
         voters[raft_id] = learners.pop(raft_id)
-        return Membership(voters=voters, learners=learners, removed=now.removed)
+        return msgspec.structs.replace(now, voters=voters, learners=learners)
     if isinstance(change, UpdateAddr):
         (voters if raft_id in voters else learners)[raft_id] = change.addr
-        return Membership(voters=voters, learners=learners, removed=now.removed)
+        return msgspec.structs.replace(now, voters=voters, learners=learners)
     voters.pop(raft_id, None)
     learners.pop(raft_id, None)
     if not voters:
         raise Conflict("the last voter of the raft group can't be removed")
-    return Membership(voters=voters, learners=learners, removed=(*now.removed, raft_id))
+    return msgspec.structs.replace(now, voters=voters, learners=learners, removed=(*now.removed, raft_id))
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -41,6 +41,7 @@ from raft.core.messages import (
     Vote,
     VoteReply,
 )
+from raft.core.removal import FormerMembers, RemovalClaims
 from raft.errors import NotLeader
 
 if TYPE_CHECKING:
@@ -60,6 +61,8 @@ class Raft(Member):
         self._told: SoftState | None = None
         self._outstanding = False
         self.role: Following | Campaign | Leadership = Following(self, NOBODY)
+        self.claims = RemovalClaims(self)
+        self.former = FormerMembers(self)
 
     # For roles and shells
 
@@ -77,6 +80,9 @@ class Raft(Member):
     def tick(self) -> None:
         """A unit of time has passed."""
         self.role.tick()
+        self.former.tick()
+        self.claims.tick()
+        self.removed = self.removed or self.claims.believed()
 
     def propose(self, data: bytes) -> Entry:
         """Append an entry of data. The entry counts once it comes out committed with the same term.
@@ -125,13 +131,8 @@ class Raft(Member):
 
     def step(self, message: Message) -> None:
         """Take a message of another member."""
-        if message.to != self.id:
+        if message.to != self.id or not self._from_own_group(message):
             return
-        if isinstance(message, Removed):
-            self.removed = True
-            return
-        if isinstance(message, PreVote | Vote):
-            self._tell_removed(message.sender)
         if message.term > self.term:
             if not self._newer_term(message):
                 return
@@ -142,6 +143,23 @@ class Raft(Member):
             self._answer_vote(message)
         else:
             self.role.step(message)
+
+    def _from_own_group(self, message: Message) -> bool:
+        """Handle messages across a removal, in either direction. They never change the term or the log."""
+        if isinstance(message, Removed):
+            self.claims.add(message)
+            self.removed = self.removed or self.claims.believed()
+            return False
+        if message.sender in self.log.history.at(self.log.commit).removed:
+            if isinstance(message, PreVote | Vote):
+                self.former.campaign(message)
+                return False
+            if isinstance(message, Heartbeat):
+                self.former.heartbeat(message)
+            return (message.sender, message.term) == (self.leader, self.term)  # a leader that removed itself hands over
+        if isinstance(message, PreVote):
+            self.claims.withdraw(message.sender)
+        return message.sender not in self.claims
 
     def _newer_term(self, message: Message) -> bool:
         """Follow a higher term. False when the message is to be ignored."""
@@ -166,10 +184,6 @@ class Raft(Member):
             self.send(PreVoteReply(to=message.sender, sender=self.id, term=self.term, granted=False))
         elif isinstance(message, Vote):
             self.send(VoteReply(to=message.sender, sender=self.id, term=self.term, granted=False))
-
-    def _tell_removed(self, sender: int) -> None:
-        if sender in self.log.history.at(self.log.commit).removed:
-            self.send(Removed(to=sender, sender=self.id, term=self.term))
 
     def _answer_vote(self, message: PreVote | Vote) -> None:
         """Thesis §3.4, §3.6.1, §9.6. Learners and strangers answer too: they may have missed their own promotion to
@@ -218,6 +232,8 @@ class Raft(Member):
     # Outputs
 
     def send(self, message: Message) -> None:
+        if message.to in self.claims and not isinstance(message, PreVote | Removed):
+            return
         early = self.leading is not None and self._durable.term == self.term
         (self._early if early else self._after).append(message)
 

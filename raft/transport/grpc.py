@@ -85,7 +85,7 @@ class GrpcTransport:
     def _drop_stale(self) -> None:
         """Retire links to outdated addresses."""
         for peer, link in list(self._links.items()):
-            if self._peers.get(peer) is None or self._address(peer) != link.addr:
+            if self._peers.get(peer) is None or self.address(peer) != link.addr:
                 del self._links[peer]
                 if self._retiring is not None:
                     self._retired.add(link)
@@ -102,13 +102,14 @@ class GrpcTransport:
             if link is not None:
                 link.send(message)
 
-    def _address(self, peer: int) -> str | None:
+    def address(self, peer: int) -> str | None:
+        """Where messages to a member, or to a former member that has called, are sent."""
         return self._hints.get(peer) or self._peers.get(peer)
 
     def _link(self, peer: int) -> Link | None:
         link = self._links.get(peer)
         if link is None:
-            addr = self._address(peer)
+            addr = self.address(peer)
             if not addr or self._events is None:
                 return None
             link = self._links[peer] = Link(
@@ -131,7 +132,7 @@ class GrpcTransport:
 
     def learn(self, peer: int, addr: str) -> None:
         """A member tells its address; the caller has checked its right to speak for this id."""
-        if addr == self._address(peer):
+        if addr == self.address(peer):
             return
         if addr == self._peers.get(peer):
             del self._hints[peer]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 import grpc
@@ -32,6 +32,8 @@ from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
 
+SessionCheck = Callable[[str, SessionMessage, Sequence[ManagerPeer]], Awaitable[None]]
+
 
 class Agent:
     """One for each node of a swarm, managers included. `run` returns only when cancelled."""
@@ -50,6 +52,7 @@ class Agent:
         heard: Callable[[SessionMessage], None] = lambda message: None,
         use: Callable[[], NodeUse | None] = lambda: None,
         spare: Path | None = None,
+        check: SessionCheck | None = None,
     ) -> None:
         """
         Args:
@@ -59,6 +62,8 @@ class Agent:
             heard: told of every session message; the daemon watches role and root certificate.
             use: what this host uses now (`worker.agent.use`).
             spare: a directory on another disk, for what a full disk refuses.
+            check: called before a session message takes effect, with the dispatcher's address and, for the first
+                message, the managers known so far. Raises a ShoalError to end the session.
         """
         self._node_id = node_id
         self._description = description
@@ -67,6 +72,7 @@ class Agent:
         self._rng = rng
         self._heard_by = heard
         self._use = use
+        self._check = check
         self._storage = AgentStorage(directory, spare)
         self._clock = clock
         self._tasks = TaskManager(self._storage, engine, clock)
@@ -164,7 +170,13 @@ class Agent:
             previous: the id of the last session.
         """
         channel = self._connect(addr)
-        session = Session(channel, self._tasks, self._heard, self._rng, self._clock, self._use)
+
+        async def heard(message: SessionMessage) -> None:
+            if self._check is not None:
+                await self._check(addr, message, [] if session.session_id else self._peers)
+            self._heard(message)
+
+        session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._use)
         self._session = session
         self._restart.clear()
         told = self._description()

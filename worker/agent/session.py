@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, closing, suppress
 
 import grpc
@@ -46,7 +46,7 @@ from worker.agent.taskuse import TaskUses
 
 log = logging.getLogger(__name__)
 
-Heard = Callable[[SessionMessage], None]
+Heard = Callable[[SessionMessage], Awaitable[None]]
 
 
 class Session:
@@ -63,7 +63,7 @@ class Session:
     ) -> None:
         """
         Args:
-            heard: gets every message of the session stream (managers, role, root).
+            heard: gets every message of the session stream (managers, role, root); may raise to end the session.
             use: the host's present use, shown by the managers.
         """
         self._channel = channel
@@ -107,10 +107,10 @@ class Session:
     async def _listen(self, request: SessionRequest) -> None:
         async with aclosing(call_stream(self._channel, DISPATCHER_SESSION, request)) as messages:
             async for message in messages:
+                await self._heard(message)
                 self.session_id = message.session_id
                 if message.heartbeat_period_ns:
                     self._set_period(message.heartbeat_period_ns)
-                self._heard(message)
                 self._logs.heard(message.session_id, message.logs)
                 self._started.set()
         raise Unavailable("the dispatcher ended the session")

@@ -41,10 +41,18 @@ class SwarmFacts(msgspec.Struct, frozen=True):
     """None: not known."""
     refused: str
     """The managers' reason for telling neither of these two."""
+    logs_set_aside: Sequence[str] = ()
+    """Paths of Raft logs that this host no longer uses."""
 
 
 def judge(facts: SwarmFacts) -> Iterator[Finding]:
     swarm = facts.swarm
+    for path in facts.logs_set_aside:
+        yield warning(
+            "raft",
+            f"a Raft log was set aside, and still holds a swarm's secrets and root key: {path}",
+            f"once the swarm has all that you need: rm {path}*",
+        )
     match swarm.local_node_state:
         case "inactive":
             yield ok("swarm", "this host is in none")
@@ -108,8 +116,7 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
         yield fault(
             "managers",
             f"nothing of the swarm can be changed: {facts.refused or 'no majority of its managers can be reached'}",
-            f"bring managers back, {count // 2 + 1} of {count} are needed; if they are lost for good: "
-            "docker swarm init --force-new-cluster on one that is left",
+            _quorum_hint(count, lost=lost),
         )
     elif count and count % 2 == 0:
         yield warning(
@@ -126,6 +133,17 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
                 f"the one at {member.addr} is {member.behind} changes behind",
                 "look at its disk and its processor: it can't keep up",
             )
+
+
+def _quorum_hint(count: int, *, lost: bool) -> str:
+    """Forcing a new cluster is for lost managers only, and a host that is cut off can't tell that they are lost."""
+    if not lost:
+        return "most managers accept connections and may have a leader: run shoald doctor on each of them"
+    return (
+        f"bring managers back, {count // 2 + 1} of {count} are needed; check on their own hosts whether they run, as "
+        "this host may be cut off. Only if they are lost for good: docker swarm init --force-new-cluster on one that "
+        "is left"
+    )
 
 
 def _own_delay(facts: SwarmFacts) -> float:

@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -19,6 +20,7 @@ from api.types.swarm_views import NodeView
 from api.types.system import RemoteManager, SystemInfo
 from daemon.commands.diagnosis.swarm import Reached, SwarmFacts
 from daemon.commands.unixhttp import UnixConnection
+from manager.logfiles import logs_set_aside
 
 ANSWER_S = 4.0
 """The managers themselves wait longer for a majority; by then the lack of a majority is clear."""
@@ -73,7 +75,7 @@ async def losses(asked: Asked) -> Losses | None:
 
 async def read(asked: Asked, about: SystemInfo) -> SwarmFacts:
     """All questions at once: silent hosts take no more time than the slowest."""
-    swarm = about.swarm
+    swarm, root = about.swarm, Path(about.docker_root_dir)
     async with asyncio.TaskGroup() as group:
         reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
         check = group.create_task(_check(asked))
@@ -86,6 +88,7 @@ async def read(asked: Asked, about: SystemInfo) -> SwarmFacts:
         nodes=nodes,
         troubles=troubles,
         refused=refused,
+        logs_set_aside=[str(path) for directory in (root, root / "swarm") for path in logs_set_aside(directory)],
     )
 
 

@@ -8,58 +8,20 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
 from api.errors import NotInSwarm, Unavailable
 from api.types.cluster import SwarmInit, SwarmJoin
-from api.types.levels import LEVEL
-from api.types.objects import NodeDescription
 from api.types.objects import NodeState as NodeStatus
-from base.clock import SystemClock
-from daemon.config import Config
 from daemon.swarm import state as files
 from daemon.swarm.membership import Membership
 from daemon.swarm.state import NodeState, mend_state, read_state, write_state
-from tests.unit.exec.engine import FakeEngine
+from tests.unit.daemon.nodes import Node, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
 STATE = NodeState(listen_addr="0.0.0.0:2377", advertise_addr="10.0.0.5:2377", remote_managers=["10.0.0.6:2377"])
-
-
-class Node:
-    """One host, whose daemon starts and ends."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.directory = root / "swarm"
-        self.engine = FakeEngine()
-        self.removed = 0
-
-    async def _remove_tasks(self) -> None:
-        self.removed += 1
-
-    @asynccontextmanager
-    async def up(self) -> AsyncIterator[Membership]:
-        """As `daemon.swarm.Swarm` does."""
-        description = NodeDescription(hostname="host1", level=LEVEL)
-        membership = Membership(
-            Config(data_root=self.root),
-            self.engine,
-            self._remove_tasks,
-            lambda: description,
-            SystemClock(),
-            lambda *_, **__: None,
-        )
-        try:
-            if self.directory.exists():
-                await membership.start_up()
-            yield membership
-        finally:
-            await membership.close()
 
 
 @pytest.fixture
@@ -72,12 +34,6 @@ async def node(tmp_path: Path) -> Node:
         await membership.manager().control.create_service(service_spec())
         await until(lambda: len(node.engine.boxes) == 1)
     return node
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.02)
 
 
 async def is_back(membership: Membership) -> None:

@@ -101,7 +101,9 @@ def test_a_log_begun_anew_has_one_voter_and_everything_it_had(tmp_path: Path, by
     stored = storage.load()
     assert stored.hard_state == HardState(term=6, vote=7, commit=3)
     assert stored.entries[-2] == entries[1]
-    assert decode(stored.entries[-1].data) == Membership(voters={7: "d:1"}, removed=(3, 8, 9))
+    assert decode(stored.entries[-1].data) == Membership(
+        voters={7: "d:1"}, removed=(3, 8, 9), evicted={8: (4, 2), 9: (4, 2)}
+    )
     storage.close()
 
 

@@ -120,3 +120,13 @@ def test_a_lost_majority_is_told_besides_those_that_are_lost() -> None:
 
 def test_managers_are_judged_by_trying_them_alone() -> None:
     assert bad(replace(WELL, troubles=[trouble("managers", "Manager m2 can't be reached")])) == []
+
+
+def test_a_new_cluster_is_not_suggested_while_most_managers_answer() -> None:
+    (found,) = bad(replace(WELL, refused="no leader"))
+    assert "force-new-cluster" not in found.cure
+
+
+def test_a_log_that_was_set_aside_is_reported_outside_a_swarm_too() -> None:
+    (found,) = bad(replace(WELL, swarm=SwarmInfo(), logs_set_aside=["/data/raft.db.unused-1"]))
+    assert (found.level, found.cure.endswith("rm /data/raft.db.unused-1*")) == (Level.WARNING, True)

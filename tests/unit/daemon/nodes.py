@@ -1,0 +1,53 @@
+"""Hosts whose membership, manager, log and certificates are real, and whose containers are fake."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from api.types.levels import LEVEL
+from api.types.objects import NodeDescription
+from base.clock import SystemClock
+from daemon.config import Config
+from daemon.swarm.membership import Membership
+from tests.unit.exec.engine import FakeEngine
+
+
+class Node:
+    """One host, whose daemon starts and ends."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.directory = root / "swarm"
+        self.engine = FakeEngine()
+        self.removed = 0
+
+    async def _remove_tasks(self) -> None:
+        self.removed += 1
+
+    @asynccontextmanager
+    async def up(self) -> AsyncIterator[Membership]:
+        """As `daemon.swarm.Swarm` does."""
+        description = NodeDescription(hostname="host1", level=LEVEL)
+        membership = Membership(
+            Config(data_root=self.root),
+            self.engine,
+            self._remove_tasks,
+            lambda: description,
+            SystemClock(),
+            lambda *_, **__: None,
+        )
+        try:
+            if self.directory.exists():
+                await membership.start_up()
+            yield membership
+        finally:
+            await membership.close()
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    async with asyncio.timeout(20):
+        while not condition():
+            await asyncio.sleep(0.02)

@@ -1,0 +1,157 @@
+"""`--force-new-cluster` and `shoald restore` beside managers that still run, and the logs that a node sets aside."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, Unauthorized, Unavailable
+from api.types.cluster import SwarmInit, SwarmJoin
+from api.types.dispatch import ManagerPeer, SessionMessage
+from base.clock import NS
+from ca.tls import channel
+from ca.vault import FILE as LOCK_FILE
+from ca.vault import Vault, new_unlock_key
+from daemon.commands.backup import restore, take
+from daemon.swarm import splitbrain
+from daemon.swarm.membership import Membership
+from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
+from manager import archive, raftkeys
+from manager.logfiles import logs_set_aside
+from manager.recovery import check_log
+from tests.unit.daemon.nodes import Node, until
+from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
+
+SECRET = b"correct horse battery"
+
+
+@pytest.fixture(autouse=True)
+def short_second_probe(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(splitbrain, "STEP_DOWN_S", 0.1)
+
+
+async def join_as_manager(membership: Membership, swarm: Swarm) -> str:
+    token, addr = str((await swarm.first.control().get_cluster()).join_tokens.manager), free_addr()
+    await membership.join(
+        SwarmJoin(join_token=token, remote_addrs=[swarm.first.addr], listen_addr=addr, advertise_addr=addr)
+    )
+    return addr
+
+
+def open_log(aside: Path, scratch: Path, unlock_key: str = "") -> int:
+    """The last index of a log that was set aside, read with nothing but its own files."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    (scratch / "certificates").mkdir(parents=True)
+    names = {".keys": f"certificates/{raftkeys.FILE}", ".lock": f"certificates/{LOCK_FILE}"}
+    for path in aside.parent.glob(f"{aside.name}*"):
+        suffix = path.name.removeprefix(aside.name)
+        shutil.copy(path, scratch / names.get(suffix, f"raft.db{suffix}"))
+    vault = Vault(scratch / "certificates")
+    if unlock_key:
+        vault.open(unlock_key)
+    return check_log(scratch, CLOCK, vault)
+
+
+async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overridden(tmp_path: Path) -> None:
+    node = Node(tmp_path / "m3")
+    async with Swarm(tmp_path, heartbeat_ns=5 * NS) as swarm, node.up() as membership:
+        second = await swarm.add_manager("m2")
+        force = SwarmInit(force_new_cluster=True, listen_addr=await join_as_manager(membership, swarm))
+        with pytest.raises(Conflict, match=f"still has a leader.*touch {node.directory / OVERRIDE_FILE}"):
+            await membership.init(force)
+        assert len(membership.manager().raft.status().members) == 3
+        (node.directory / OVERRIDE_FILE).touch()
+        await membership.init(force)
+        assert not (node.directory / OVERRIDE_FILE).exists()
+        await until(lambda: bool(membership.manager().rival_addr()))
+        assert "old swarm was still running" in membership.manager().troubles()[0].what
+        await second.control().create_service(service_spec("after"))
+        assert [each.spec.name for each in await swarm.first.control().list_services({})] == ["after"]
+        assert await membership.manager().control.list_services({}) == []
+
+
+async def test_a_restore_is_refused_beside_a_leader_unless_forced(tmp_path: Path) -> None:
+    node, backup, root = Node(tmp_path / "m1"), tmp_path / "backup", tmp_path / "new"
+    async with node.up() as membership:
+        addr = free_addr()
+        await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
+        take(node.root, backup, SECRET)
+        with pytest.raises(Conflict, match=f"still has a leader, at {addr}.*--force"):
+            await asyncio.to_thread(restore, root, backup, SECRET, free_addr())
+        assert [path.name for path in root.iterdir()] == ["lock"]
+        restore(root, backup, SECRET, free_addr(), force=True)
+        assert (root / "swarm" / "raft.db").exists()
+
+
+async def test_a_worker_follows_a_forced_manager_only_when_its_own_managers_are_gone(tmp_path: Path) -> None:
+    async with Swarm(tmp_path) as swarm:
+        identity = (await swarm.add_worker("w1")).identity
+        guard = SessionGuard(lambda: None, lambda addr: channel(addr, identity, identity.root_pem), CLOCK)
+        forced = ManagerPeer(node_id="m3", addr=free_addr())
+        known = [ManagerPeer(node_id="m1", addr=swarm.first.addr), ManagerPeer(node_id="m2", addr=free_addr()), forced]
+        message = SessionMessage(session_id="s", managers=[forced])
+        with pytest.raises(Unavailable, match="forced a new cluster"):
+            await guard.check(forced.addr, message, known)
+        await swarm.first.kill()
+        await guard.check(forced.addr, message, known)
+
+
+async def test_a_manager_with_a_quorum_takes_no_demotion_from_another_dispatcher(tmp_path: Path) -> None:
+    async with Swarm(tmp_path) as swarm:
+        host = swarm.first
+        await host.control().get_cluster()
+        guard = SessionGuard(lambda: host.manager, lambda addr: channel(addr, host.identity, b""), CLOCK)
+        with pytest.raises(Unavailable, match="without the agreement"):
+            await guard.check(free_addr(), SessionMessage(session_id="s", role="worker"), [])
+
+
+async def test_a_manager_demoted_while_offline_becomes_a_worker_and_keeps_its_log(tmp_path: Path) -> None:
+    node = Node(tmp_path / "m3")
+    async with Swarm(tmp_path) as swarm:
+        await swarm.add_manager("m2")
+        control = swarm.first.control()
+        async with node.up() as membership:
+            await join_as_manager(membership, swarm)
+            node_id = membership.info().node_id
+        record = await control.get_node(node_id)
+        await control.update_node(node_id, replace(record.spec, role="worker"), record.meta.version)
+        await until(lambda: len(swarm.first.control_raft().status().members) == 2)
+        async with node.up() as membership:
+            await until(lambda: bool(logs_set_aside(node.directory)))
+            assert not membership.info().control_available
+        (aside,) = logs_set_aside(node.directory)
+        assert open_log(aside, tmp_path / "scratch") > 1
+        assert not (node.directory / "raft.db").exists()
+
+
+async def test_leaving_keeps_the_log_outside_the_swarm_directory(tmp_path: Path) -> None:
+    node = Node(tmp_path / "m1")
+    async with node.up() as membership:
+        for _ in range(2):
+            addr = free_addr()
+            await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
+            await membership.leave(force=True)
+    assert not node.directory.exists()
+    assert [open_log(aside, tmp_path / "scratch") > 1 for aside in logs_set_aside(node.root)] == [True, True]
+    assert {path.stat().st_mode & 0o777 for path in node.root.glob("raft.db*")} == {0o600}
+
+
+async def test_autolock_covers_a_log_that_was_set_aside(tmp_path: Path) -> None:
+    async with Swarm(tmp_path) as swarm:
+        await swarm.first.kill()
+    directory, scratch = swarm.first.directory, tmp_path / "scratch"
+    archive.set_aside(directory)
+    (aside,) = logs_set_aside(directory)
+    vault, first, second = Vault(directory / "certificates"), new_unlock_key(), new_unlock_key()
+    for unlock_key in (first, second):
+        vault.lock(unlock_key)
+        archive.reseal(directory, vault)
+    vault.remove()  # as after a demotion
+    for wrong in ("", first):
+        with pytest.raises(Unauthorized):
+            open_log(aside, scratch, wrong)
+    assert open_log(aside, scratch, second) > 1
