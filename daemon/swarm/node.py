@@ -120,7 +120,7 @@ class SwarmMember:
             heard=self._heard,
             use=HostUse(directory),
             spare=spare,
-            check=SessionGuard(lambda: self.manager, self.connect, clock).check,
+            check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
         )
         self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)
 

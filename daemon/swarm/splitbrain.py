@@ -48,8 +48,9 @@ async def check_force_new_cluster(directory: Path, others: Collection[str], conn
 class SessionGuard:
     """Decides whether this node takes orders from a dispatcher."""
 
-    def __init__(self, manager: Callable[[], Manager | None], connect: Connect, clock: Clock) -> None:
+    def __init__(self, node_id: str, manager: Callable[[], Manager | None], connect: Connect, clock: Clock) -> None:
         """`manager`: this node's manager, if one runs."""
+        self._node_id = node_id
         self._manager = manager
         self._connect = connect
         self._clock = clock
@@ -64,7 +65,7 @@ class SessionGuard:
         manager = self._manager()
         if manager is None:
             await self._check_as_worker(addr, message, known)
-        elif message.role != "manager" and manager.holds_membership():
+        elif all(peer.node_id != self._node_id for peer in message.managers) and manager.holds_membership():
             raise Unavailable(f"the manager at {addr} demoted this node without the agreement of the other managers")
         elif manager.is_outsider(addr):
             raise Unavailable(f"the manager at {addr} was removed from this swarm by --force-new-cluster")

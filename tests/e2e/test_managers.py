@@ -260,7 +260,9 @@ def test_the_majority_is_lost_for_good_and_one_begins_anew(three: Lab) -> None:
     docker = cli(three)
     docker.ok("service", "create", "--name", "kept", "--constraint", "node.labels.no==where", "busybox", "true")
     assert label(docker, "kept")
-    for name in ("m2", "m3"):
+    # The leader last: an election in between would give the others entries that m1 lacks, and a reason to go on.
+    first = leader(three, "m1")
+    for name in sorted(("m2", "m3"), key=lambda name: name == first):
         three.kill(name)
     began = time.monotonic()
     docker.ok("swarm", "init", "--force-new-cluster", "--advertise-addr", three.host("m1").address)
@@ -270,6 +272,9 @@ def test_the_majority_is_lost_for_good_and_one_begins_anew(three: Lab) -> None:
     assert len(swarm.nodes(three, "m1")) == 4
     for name in ("m2", "m3"):
         three.start(name)
+    for name in ("m2", "m3"):
+        shown = ("info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
+        until(lambda n=name, s=shown: cli(three, n).ok(*s) == "active false", timeout_s=45, what="a worker")  # type: ignore[misc]
     until_settled(three, 4, reachable=1, timeout_s=40)
     # The nodes' records still change, and the CLI names the version that it has read.
     until(lambda: docker.run("node", "promote", "m2", "m3").code == 0, timeout_s=15, what="both to be promoted")

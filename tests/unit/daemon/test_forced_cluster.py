@@ -90,7 +90,7 @@ async def test_a_restore_is_refused_beside_a_leader_unless_forced(tmp_path: Path
 async def test_a_worker_follows_a_forced_manager_only_when_its_own_managers_are_gone(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         identity = (await swarm.add_worker("w1")).identity
-        guard = SessionGuard(lambda: None, lambda addr: channel(addr, identity, identity.root_pem), CLOCK)
+        guard = SessionGuard("w1", lambda: None, lambda addr: channel(addr, identity, identity.root_pem), CLOCK)
         forced = ManagerPeer(node_id="m3", addr=free_addr())
         known = [ManagerPeer(node_id="m1", addr=swarm.first.addr), ManagerPeer(node_id="m2", addr=free_addr()), forced]
         message = SessionMessage(session_id="s", managers=[forced])
@@ -104,7 +104,9 @@ async def test_a_manager_with_a_quorum_takes_no_demotion_from_another_dispatcher
     async with Swarm(tmp_path) as swarm:
         host = swarm.first
         await host.control().get_cluster()
-        guard = SessionGuard(lambda: host.manager, lambda addr: channel(addr, host.identity, b""), CLOCK)
+        guard = SessionGuard(
+            host.identity.node_id, lambda: host.manager, lambda addr: channel(addr, host.identity, b""), CLOCK
+        )
         with pytest.raises(Unavailable, match="without the agreement"):
             await guard.check(free_addr(), SessionMessage(session_id="s", role="worker"), [])
 
