@@ -26,6 +26,7 @@ from typing import Any
 import grpc
 import msgspec
 
+from api.rpc import wakeups
 from api.rpc.client import Exchanges
 from api.rpc.methods import Method, Shape
 from api.rpc.server import Handler, Peer
@@ -207,6 +208,7 @@ async def of_managers(directory: Path, seconds: float, pids: list[int]) -> dict[
 
 
 async def of_etcd(seconds: float, pids: list[int]) -> dict[str, dict[str, float]]:
+    wakeups.prepare()
     connection = grpc.aio.insecure_channel(f"127.0.0.1:{ETCD_PORT}", options=[("grpc.enable_http_proxy", 0)])
     send = connection.unary_unary("/etcdserverpb.KV/Put")
 

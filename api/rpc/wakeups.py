@@ -11,9 +11,12 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
+import weakref
 from typing import Any
 
 import grpc
+
+from api.errors import Internal
 
 EVENTS_BYTES = 8 << 20
 """The kernel counts 768 bytes for each waiting event."""
@@ -21,7 +24,7 @@ SO_SNDBUFFORCE = 32
 """Allows more than the system's maximum; the socket module has no name for this option."""
 
 _lock = threading.Lock()
-_prepared = False
+_installed: bool | None = None
 
 
 class _Bell(socket.socket):
@@ -33,17 +36,28 @@ class _Bell(socket.socket):
 
 
 def prepare() -> None:
-    """Once in a process, before the first server or channel; further calls do nothing. gRPC's thread lives on then."""
-    global _prepared
+    """Once in a process, before the first server or channel; further calls do nothing. gRPC's thread lives on then.
+
+    Raises Internal if gRPC did not take our pair, on this call and on every later one.
+    """
+    global _installed
     with _lock:
-        if not _prepared:
-            _prepared = True
-            _begin()
+        if _installed is None:
+            _installed = _begin()
+    if not _installed:
+        raise Internal(
+            f"grpcio {grpc.__version__} did not take shoald's wake-up socket, so a busy leader could mark healthy "
+            "nodes as down: install the version in requirements/run.txt (script/bootstrap)"
+        )
 
 
-def _begin() -> None:
-    """gRPC takes the pair from the socket module. For this moment and this thread, the module returns our pair."""
+def _begin() -> bool:
+    """gRPC takes the pair from the socket module. For this moment and this thread, the module returns our pair.
+
+    Returns whether gRPC asked for the pair and kept our reader.
+    """
     make, thread = socket.socketpair, threading.get_ident()
+    readers: weakref.WeakSet[_Bell] = weakref.WeakSet()
 
     def pair(*arguments: Any, **options: Any) -> tuple[socket.socket, socket.socket]:
         reader, writer = make(*arguments, **options)
@@ -51,10 +65,13 @@ def _begin() -> None:
             return reader, writer
         with contextlib.suppress(PermissionError):
             writer.setsockopt(socket.SOL_SOCKET, SO_SNDBUFFORCE, EVENTS_BYTES)
-        return _Bell(fileno=reader.detach()), writer
+        bell = _Bell(fileno=reader.detach())
+        readers.add(bell)
+        return bell, writer
 
     socket.socketpair = pair
     try:
         grpc.aio.init_grpc_aio()
     finally:
         socket.socketpair = make
+    return any(reader.fileno() >= 0 for reader in readers)

@@ -11,6 +11,7 @@ import grpc
 import pytest
 
 from api.rpc import server as rpc
+from api.rpc import wakeups
 from worker.engine.buildkit import server as buildkit
 from worker.engine.buildkit.frames import Frames
 
@@ -74,6 +75,7 @@ async def answered(channel: grpc.aio.Channel) -> bytes:
 @pytest.mark.parametrize("options", [rpc.SERVER_OPTIONS, buildkit.OPTIONS], ids=["nodes", "builds"])
 async def test_calls_that_are_begun_and_dropped_wear_nobody_out(options: list[tuple[str, Any]], tmp_path: Path) -> None:
     handler = Slow()
+    wakeups.prepare()
     server = grpc.aio.server(options=options)
     server.add_generic_rpc_handlers((handler,))
     server.add_insecure_port(f"unix:{tmp_path}/s")

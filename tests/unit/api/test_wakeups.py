@@ -1,55 +1,54 @@
-"""A busy event loop still hears what gRPC brings it."""
+"""The patch of gRPC's wake-up socket applies, or fails loudly. gRPC starts once, so each case has its own process."""
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections.abc import AsyncIterator
+import subprocess
+import sys
 
-import grpc
+import pytest
 
-from api.rpc.client import Exchange
-from api.rpc.methods import Method, Shape
-from api.rpc.server import new_server
+from lab.paths import ROOT
 
-NODES = 400
-TURN_S = 0.01
-SAY = Method("/test/Say", int, int, Shape.EXCHANGE)
+PROGRAM = """
+import asyncio, socket, grpc
+from api.errors import Internal
+from api.rpc import wakeups
 
+async def main():
+    {before}
+    for _ in range(2):
+        try:
+            wakeups.prepare()
+        except Internal as error:
+            print(error.message)
+    {after}
 
-async def test_a_busy_loop_hears_all_nodes() -> None:
-    """Each turn of the loop is long; what came meanwhile must not wait for as many turns as it has events."""
-
-    async def echo(requests: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
-        async for request in requests:
-            yield request
-
-    server = new_server()
-    handlers = {"Say": grpc.stream_stream_rpc_method_handler(echo)}
-    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test", handlers),))
-    port = server.add_insecure_port("127.0.0.1:0")
+asyncio.run(main())
+"""
+COUNT_READS = """reads, receive = [], wakeups._Bell.recv
+    wakeups._Bell.recv = lambda *arguments: reads.append(1) or receive(*arguments)
+    server = grpc.aio.server()
     await server.start()
-    turns = 0
+    await server.stop(None)
+    print("read" if reads else "not read")"""
 
-    async def be_busy() -> None:
-        nonlocal turns
-        while True:
-            time.sleep(TURN_S)
-            turns += 1
-            await asyncio.sleep(0)
 
-    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=[("grpc.enable_http_proxy", 0)]) as channel:
-        nodes = [Exchange(channel, SAY) for _ in range(NODES)]
+def run(before="", after=""):
+    command = [sys.executable, "-c", PROGRAM.format(before=before, after=after)]
+    return subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout
 
-        async def all_say(word: int) -> None:
-            assert await asyncio.gather(*(node.call(word, timeout=60) for node in nodes)) == [word] * NODES
 
-        await all_say(1)
-        async with asyncio.TaskGroup() as group:
-            busy = group.create_task(be_busy())
-            await all_say(2)
-            busy.cancel()
-        for node in nodes:
-            node.close()
-    await server.stop(0)
-    assert turns < NODES / 4
+def test_the_installed_grpc_reads_its_events_through_our_socket():
+    assert run(after=COUNT_READS) == "read\n"
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        pytest.param("grpc.aio.init_grpc_aio()", id="started before"),
+        pytest.param("grpc.aio.init_grpc_aio = lambda: None", id="makes no pair"),
+        pytest.param("grpc.aio.init_grpc_aio = lambda: socket.socketpair()[0].detach()", id="reads the descriptor"),
+    ],
+)
+def test_a_patch_without_effect_is_an_error(before):
+    assert run(before=before).count("did not take shoald's wake-up socket") == 2

@@ -12,6 +12,7 @@ import grpc
 import pytest
 
 from api.errors import Cancelled, NotFound, NotSupported, Upstream
+from api.rpc import wakeups
 from api.wire.protobuf import decode, encode
 from worker.engine.buildkit import frames
 from worker.engine.buildkit.calls import MESSAGES_AT_ONCE, Connection
@@ -69,6 +70,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc]
 
 @pytest.fixture
 async def connection(tmp_path: Path) -> AsyncIterator[Connection]:
+    wakeups.prepare()
     server = grpc.aio.server(options=[("grpc.max_receive_message_length", 16 << 20)])
     server.add_generic_rpc_handlers((Methods(),))
     server.add_insecure_port(f"unix:{tmp_path}/s")

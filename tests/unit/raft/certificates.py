@@ -11,6 +11,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from api.rpc import wakeups
+
 SERVER_NAME = "swarm-manager"
 
 
@@ -26,6 +28,7 @@ class Identity:
     def channel(self, addr: str, options: list[tuple[str, object]]) -> grpc.aio.Channel:
         credentials = grpc.ssl_channel_credentials(self.root, self.key, self.certificate)
         options = [*options, ("grpc.ssl_target_name_override", SERVER_NAME)]
+        wakeups.prepare()
         return grpc.aio.secure_channel(addr, credentials, options=options)
 
 
