@@ -33,7 +33,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(timetable.SCHEDULE, timetable.check_timetable, level=2),
     ServiceLabel(scaling.SCALE, scaling.check_scale, level=2),
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
-    ServiceLabel(runoptions.PREFIX, lambda spec: runoptions.check(spec.labels), level=2),
+    ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
 )
 
 

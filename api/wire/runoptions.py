@@ -11,6 +11,8 @@ from typing import Any, Final
 
 from api.errors import InvalidArgument
 from api.types.container import DeviceMapping, HostConfig
+from api.types.swarm import ServiceSpec
+from api.wire import runchecks
 from base.text import size
 
 PREFIX: Final = "shoal.run."
@@ -36,9 +38,26 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
         setattr(host, field, value)
 
 
-def check(labels: Mapping[str, str]) -> None:
-    """Raises InvalidArgument as `apply`."""
-    apply(labels, HostConfig())
+def check(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument as `apply` does, and for values with which no node could start a task."""
+    host, task = HostConfig(), spec.task_template
+    apply(spec.labels, host)
+    checks: dict[str, Callable[[Any], None]] = {
+        "devices": runchecks.device,
+        "device-cgroup-rules": runchecks.device_rule,
+        "security-opt": runchecks.security_option,
+        "group-add": runchecks.group,
+        "cgroup-parent": runchecks.cgroup_parent,
+        "memory-swap": lambda swap: runchecks.memory_swap(swap, task),
+        "ipc": lambda _: runchecks.host_ipc(task),
+    }
+    for name, text in wanted(spec.labels).items():
+        value = getattr(host, _OPTIONS[name][0])
+        try:
+            for each in value if isinstance(value, list) else [value]:
+                checks.get(name, lambda _: None)(each)
+        except ValueError as error:
+            raise InvalidArgument(f"label {PREFIX}{name}: invalid value {text!r:.100}: {error}") from None
 
 
 def _list(text: str) -> list[str]:
