@@ -1,96 +1,197 @@
-"""A swarm of the last release, upgraded node by node while it works, and back."""
+"""A swarm of an earlier release is upgraded node by node under load, and downgraded again.
+
+The last release is part of the default run. The older ones are `thorough`.
+"""
 
 from __future__ import annotations
 
 import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
+from daemon import VERSION
 from lab import swarm
 from lab.lab import Lab, running
-from lab.paths import ROOT
 from lab.wait import until
-from tests.e2e.client import Docker, Today, fetch
+from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import cli, label, mark, settled
+from tests.e2e.managers import MANAGERS, cli, label, leader, mark, settled
 from tests.e2e.network_load import Load
+from tests.e2e.upgrade_workloads import ECHO_SERVER, EchoConnection, Shell, echoes, resolves
+from tests.releases import RELEASES, Release, unpack
 
-RELEASED = "d4b50dd"
-"""The commit of the last release."""
-HOSTS = ("m1", "m2", "m3", "w1")
-START = "import sys; from daemon.main import main; sys.exit(main(sys.argv[1:]))"
-
-
-@pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """How the last release's engine is started."""
-    found = subprocess.run(["git", "-C", str(ROOT), "archive", RELEASED], capture_output=True, check=False)
-    if found.returncode:
-        pytest.skip("this clone has no history: the last release can't be had from it")
-    tree = tmp_path_factory.mktemp("released")
-    subprocess.run(["tar", "-x", "-C", str(tree)], input=found.stdout, check=True)
-    return ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", START]
+HOSTS = (*MANAGERS, "w1")
+WEB_PORT, PROXIED_PORT, IPV6_PORT = 8099, 8098, 8097
+NEWER_FEATURES = {
+    1: [("service", "create", "-d", "--init", *ECHO_SERVER), ("network", "create", "-d", "overlay", "--ipv6", "six")],
+    2: [("service", "create", "-d", "--label", "shoal.after=web", *ECHO_SERVER)],
+}
+"""Commands by the feature level that they need."""
 
 
-@pytest.fixture
-def old(released: list[str]) -> Iterator[Lab]:
-    """Four hosts with the last release, in one swarm."""
+class MixedSwarm:
+    """Three managers and a worker, each of which runs the old release or this checkout."""
+
+    def __init__(self, lab: Lab, release: Release, program: list[str]) -> None:
+        self.lab, self.release, self._program = lab, release, program
+
+    def install_release(self, host: str) -> None:
+        """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
+        self.lab.stop(host)
+        assert self.lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
+        self.lab.power_off(host)
+        self.lab.start(host, program=self._program)
+
+    def upgrade(self, host: str) -> None:
+        self._replace(host, [], VERSION)
+
+    def downgrade(self, host: str) -> None:
+        self._replace(host, self._program, self.release.version)
+
+    def _replace(self, host: str, program: list[str], release: str) -> None:
+        self.lab.stop(host)
+        self.lab.start(host, program=program)
+        found = cli(self.lab, host).http("GET", "/version").value
+        assert found["Version"] == release
+        version = f"{release}+{found['GitCommit']}".removesuffix("+")
+        via = host if host in MANAGERS else "m2"
+        docker = cli(self.lab, via)
+        inspect = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", host)
+        until(lambda: docker.run(*inspect).out.strip() == version, timeout_s=40, what=f"{host} to report {version}")
+        until(lambda: settled(self.lab, len(HOSTS), via=via), timeout_s=40, what=f"a healthy swarm with {host}")
+        value = f"{host}-{version}"
+        assert label(docker, value)
+        assert {mark(cli(self.lab, each)) for each in MANAGERS} == {value}, "all releases read the write"
+        duplicate = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
+        refused = docker.http("POST", "/v1.24/services/create", duplicate)
+        assert refused.status == 409, f"an error of the leader keeps its kind: {refused.body}"
+
+    def followers_first(self) -> list[str]:
+        """The leader changes last, so it leads members of the other release meanwhile."""
+        current = until(lambda: leader(self.lab, "m1"), timeout_s=20, what="a leader")
+        return sorted(HOSTS, key=lambda host: host == current)
+
+
+@pytest.fixture(
+    params=[pytest.param(each, marks=[pytest.mark.thorough] * (each != RELEASES[0])) for each in RELEASES],
+    ids=lambda release: release.commit,
+)
+def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
+    tree = tmp_path_factory.mktemp("release")
+    program = unpack(request.param, tree)
+    # A relay's version is the hash of its files. With another one, the daemon must take the old relay's sockets over.
+    (relay,) = tree.glob("worker/**/relay/program.py")
+    relay.write_text(relay.read_text() + "# another version\n")
     with running(f"{RUN}-old", managers=3, workers=1) as lab:
-        for host in HOSTS:
-            lab.stop(host)
-            lab.start(host, program=released)
+        found = MixedSwarm(lab, request.param, program)
+        with ThreadPoolExecutor(len(HOSTS)) as pool:
+            list(pool.map(found.install_release, HOSTS))
         swarm.form(lab, members=HOSTS)
-        yield lab
+        # On a busy machine a restart can take longer than three heartbeats, and then the node's tasks are replaced.
+        cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
+        yield found
 
 
-def replace(lab: Lab, host: str, program: list[str] | None = None) -> None:
-    lab.stop(host)
-    lab.start(host, program=program or ())
-    via = host if host != "w1" else "m2"
-    until(lambda: settled(lab, len(HOSTS), via=via), timeout_s=40, what=f"a sound swarm with {host} changed")
-
-
-@pytest.mark.timeout(300)
-def test_nodes_are_upgraded_one_after_the_other(old: Lab, released: list[str], tmp_path: Path) -> None:
-    first, today = cli(old), Today(old.socket("m2"))
-    first.ok(
-        "run", "-d", "--name", "kept", "-v", "data:/data", "busybox", "sh", "-c", "echo said; date >/data/f; sleep 1d"
-    )
-    before = first.inspect("kept")["State"]
-    first.ok("network", "create", "-d", "overlay", "net")
-    first.ok("service", "create", "--name", "web", "--replicas", "4", "--network", "net", "-p", "8099:80",
-             "busybox", "sh", "-c", "echo here >/index.html; httpd -f -p 80 -h /")  # fmt: skip
-    until(lambda: replicas(first) == "4/4", timeout_s=40, what="four tasks")
+def deploy(lab: Lab, release: Release) -> None:
+    docker = Today(lab.socket("m1")) if release.level else cli(lab)
+    create = ("service", "create", *["-d"] * bool(release.level))
+    docker.ok("network", "create", "-d", "overlay", "net")
+    secret = []
+    if release.level:
+        docker.ok("secret", "create", "password", "-", stdin="open sesame")
+        secret = ["--secret", "password"]
+    docker.ok(*create, "--name", "web", "--mode", "global", "--network", "net", "-p", f"{WEB_PORT}:80", *secret,
+              "busybox", "sh", "-c", "echo started; echo here >/index.html; exec httpd -f -p 80 -h /")  # fmt: skip
+    docker.ok(*create, "--name", "proxied", "--label", "shoal.mesh=proxy", "-p", f"{PROXIED_PORT}:81", *ECHO_SERVER)
     for host in HOSTS:
-        address = f"http://{old.host(host).address}:8099/"
-        until(lambda address=address: "here" in fetch(old, "w1", address), timeout_s=20, what=f"{host} to answer")
-    with Load(old, "w1", *((old.host(host).address, 8099) for host in HOSTS)) as load:
-        replace(old, "m2")
-        assert "upgrade all managers first" in today.bad("service", "create", "-d", "--init", "busybox").err
-        assert "upgrade all managers first" in today.bad("network", "create", "-d", "overlay", "--ipv6", "six").err
-        assert label(cli(old, "m2"), "by-new"), "the new one writes through an old leader, or leads old ones"
-        assert {mark(cli(old, host)) for host in HOSTS[:3]} == {"by-new"}
-        look = ("curl", "-sN", "--max-time", "4", "--unix-socket", str(old.socket("m2")), "http://x/swarm/picture")
-        seen = subprocess.run(look, capture_output=True, text=True, check=False).stdout
-        assert '"Silent":[]' in seen, "it hears from an old leader whom that one hears"
-        assert '"Whole":true' in seen
-        replace(old, "m2", released)
-        for host in ("m3", "w1", "m2", "m1"):
-            replace(old, host)
-            assert label(cli(old, host if host != "w1" else "m1"), f"after-{host}")
+        until(lambda host=host: cli(lab, host).ok("ps", "-q", "-f", "name=web"), timeout_s=40, what=f"{host}'s task")
+    for host in HOSTS:
+        url = f"http://{lab.host(host).address}:{WEB_PORT}/"
+        until(lambda url=url: "here" in fetch(lab, "w1", url), timeout_s=20, what=f"{host} to respond")
+
+
+def relayed_ports(lab: Lab, release: Release) -> list[tuple[str, str, int]]:
+    """(client host, address, port): the relay of the routing mesh on two nodes, and that of a container's port."""
+    found = [("m1", lab.host(host).address, PROXIED_PORT) for host in ("m2", "w1")]
+    if release.level >= 2:
+        cli(lab).ok("run", "-d", "-p", f"{IPV6_PORT}:81", *ECHO_SERVER)
+        found.append(("m1", "::1", IPV6_PORT))
+    for port in found:
+        until(lambda port=port: echoes(lab, *port), timeout_s=20, what=f"{port} to respond")
+    return found
+
+
+def task_containers(lab: Lab) -> dict[str, set[str]]:
+    tasks = ("ps", "-q", "-f", "label=com.docker.swarm.task.id")
+    return {host: set(cli(lab, host).ok(*tasks).split()) for host in HOSTS}
+
+
+def check_services(lab: Lab, release: Release) -> None:
+    for host in ("m1", "w1"):
+        docker = cli(lab, host)
+        task = docker.ok("ps", "-q", "-f", "name=web")
+        assert resolves(docker, task, "web")
+        if release.level:
+            assert docker.ok("exec", task, "cat", "/run/secrets/password") == "open sesame"
+
+
+def check_mixed(lab: Lab, release: Release, upgraded: str) -> None:
+    """`upgraded` is a manager of this release, under a leader of the old one."""
+    docker = Today(lab.socket(upgraded))
+    for command in newer_features(release):
+        assert "upgrade all managers first" in docker.bad(*command).err
+    if release.level:
+        assert docker.ok("service", "logs", "--raw", "web").split() == ["started"] * len(HOSTS)
+    curl = ("curl", "-sN", "--max-time", "4", "--unix-socket", str(lab.socket(upgraded)), "http://x/swarm/picture")
+    overview = subprocess.run(curl, capture_output=True, text=True, check=False).stdout
+    assert '"Silent":[]' in overview, "the old leader reports which managers it reaches"
+    assert '"Whole":true' in overview
+
+
+def newer_features(release: Release) -> list[tuple[str, ...]]:
+    return [command for level, commands in NEWER_FEATURES.items() if level > release.level for command in commands]
+
+
+@pytest.mark.timeout(400)
+def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> None:
+    lab, release = mixed.lab, mixed.release
+    deploy(lab, release)
+    ports = relayed_ports(lab, release)
+    tasks = task_containers(lab)
+    with ExitStack() as stack:
+        load = stack.enter_context(Load(lab, "w1", *((lab.host(host).address, WEB_PORT) for host in HOSTS)))
+        connections = []
+
+        def check_relays() -> None:
+            """No task was replaced, connections through earlier relays are still open, and new ones are accepted."""
+            assert task_containers(lab) == tasks, cli(lab).ok("service", "ps", "--no-trunc", "web", "proxied")
+            connections.extend(stack.enter_context(EchoConnection(lab, *port)) for port in ports)
+            assert [each.ping() for each in connections] == ["ping"] * len(connections)
+
+        check_relays()
+        shell = Shell(cli(lab), "old")
+        first, *others = mixed.followers_first()
+        mixed.upgrade(first)
+        check_mixed(lab, release, first)
+        for host in others:
+            mixed.upgrade(host)
+        shell.check_and_end()
+        check_relays()
+        check_services(lab, release)
+
+        shell = Shell(cli(lab), "new")
+        for host in mixed.followers_first():
+            mixed.downgrade(host)
+        shell.check_and_end()
+        check_relays()
+        check_services(lab, release)
         load.clean(at_least=100)
 
-    after = first.inspect("kept")["State"]
-    assert (after["Running"], after["StartedAt"]) == (True, before["StartedAt"]), "it ran on"
-    assert first.ok("logs", "kept") == "said"
-    assert first.ok("exec", "kept", "cat", "/data/f")
-    assert replicas(first) == "4/4"
-    today.ok("service", "create", "-d", "--name", "later", "--init", "busybox", "sleep", "1d")
-    until(lambda: "1/1" in today.ok("service", "ls", "--filter", "name=later"), timeout_s=30, what="a later field")
-
-
-def replicas(docker: Docker) -> str:
-    return docker.run("service", "ls", "--filter", "name=web", "--format", "{{.Replicas}}").out.strip()
+    if newer_features(release):
+        for host in HOSTS:
+            mixed.upgrade(host)
+        for command in newer_features(release):
+            Today(lab.socket("m1")).ok(*command)

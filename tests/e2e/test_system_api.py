@@ -88,7 +88,9 @@ def test_version(docker: Docker) -> None:
     assert_fields(answer.value, VERSION)
     assert answer.value["ApiVersion"] == text(NEWEST)
     assert answer.value["Os"] == "linux"
-    assert (answer.value["Version"], answer.value["GitCommit"]) == (daemon.VERSION, commit())
+    assert answer.value["Version"] == daemon.VERSION
+    # Not equal to `commit()`: somebody may commit while tests run.
+    assert re.fullmatch("[0-9a-f]{8}" if commit() else "", answer.value["GitCommit"])
 
 
 @pytest.mark.promise(

@@ -1,0 +1,38 @@
+"""Earlier releases, unpacked from this clone's history."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from lab.paths import ROOT
+
+START = "import sys; from daemon.main import main; sys.exit(main(sys.argv[1:]))"
+
+
+class Release(NamedTuple):
+    commit: str
+    version: str
+    level: int
+    """Its feature level (api.types.levels)."""
+
+
+RELEASES = (
+    Release("c63706f4", "0.1.0", 2),
+    Release("a0fc947", "0.1.0", 1),
+    Release("d4b50dd", "0.1.0", 0),
+)
+"""The newest first."""
+
+
+def unpack(release: Release, tree: Path) -> list[str]:
+    """Returns the command that starts the release's daemon. Skips the test in a clone without that commit."""
+    archive = subprocess.run(["git", "-C", str(ROOT), "archive", release.commit], capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this clone does not have the commit {release.commit}")
+    subprocess.run(["tar", "-x", "-C", str(tree), "--exclude=tests"], input=archive.stdout, check=True)
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", START]
