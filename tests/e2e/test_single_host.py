@@ -106,7 +106,10 @@ def test_logs_are_kept_and_followed(docker: Docker) -> None:
     followed = docker.run("logs", "-f", "talker")
     assert followed.out == "out 1\nout 2\nout 3\n"
     assert followed.err == "err 1\nerr 2\nerr 3\n"
-    assert docker.run("logs", "--tail", "2", "talker") == docker.run("logs", "--tail", "2", "talker")
+    tail = docker.run("logs", "--tail", "2", "talker")
+    assert (tail.out + tail.err).count("\n") == 2
+    assert followed.out.endswith(tail.out), "the order between the two streams is not fixed"
+    assert followed.err.endswith(tail.err)
     last = docker.run("logs", "--tail", "1", "talker")
     assert (last.out + last.err).count("\n") == 1
     assert docker.run("logs", "-t", "talker").out.splitlines()[0].endswith("Z out 1")
