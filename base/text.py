@@ -49,10 +49,19 @@ def whole(text: str) -> int | None:
     return int(text) if len(text) <= DIGITS_MAX and text.isascii() and text.isdecimal() else None
 
 
-_SIZE = re.compile(r"(\d{1,15})\s*([kmgt]?)(?:i?b)?", re.IGNORECASE)
+SIZE_MAX = (1 << 63) - 1
+_SIZE = re.compile(r"(?=\.?\d)(\d{0,19})(?:\.(\d{0,18}))?\s*([kmgtp]?)i?b?", re.IGNORECASE | re.ASCII)
 
 
-def size(text: str) -> int | None:
-    """Bytes of a size like `64M`, `1g` or `100kb`; None for any other text."""
+def size(text: str, *, base: int = 1024) -> int | None:
+    """The bytes of a size such as `64M`, `1.5g` or `100kb`, rounded down. None for any other text, and above SIZE_MAX.
+
+    `base` alone decides whether units are binary or decimal, as in Docker: `kb` and `KiB` mean the same.
+    """
     match = _SIZE.fullmatch(text)
-    return int(match[1]) * 1024 ** " kmgt".index(match[2].lower() or " ") if match is not None else None
+    if match is None:
+        return None
+    fraction = match[2] or ""
+    unit: int = base ** " kmgtp".index(match[3].lower() or " ")
+    found: int = int(match[1] + fraction) * unit // 10 ** len(fraction)
+    return found if found <= SIZE_MAX else None

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import csv
 import posixpath
-import re
 from collections.abc import Callable, Sequence
 
 import msgspec
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import size
 
 KINDS = ("bind", "cache", "secret", "ssh", "tmpfs")
 _COMMON = frozenset({"type", "target", "dst", "destination", "id", "readonly", "ro", "readwrite", "rw"})
@@ -23,8 +22,6 @@ _KEYS = {
     "ssh": _COMMON | _OWNED | {"required"},
     "tmpfs": _COMMON | {"size"},
 }
-_UNITS = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
-_SIZE = re.compile(r"(\d+)([kmgt]?)i?b?", re.IGNORECASE)
 DEFAULT_AGENT = "default"
 """The id of an ssh agent where none is named."""
 _SSH_SOCKET = "/run/buildkit/ssh_agent."
@@ -155,8 +152,7 @@ def _number(key: str, fields: dict[str, str], default: int, base: int = 10) -> i
 
 
 def _size(text: str) -> int:
-    found = _SIZE.fullmatch(text)
-    number = whole(found[1]) if found is not None else None
-    if found is None or number is None:
+    found = size(text)
+    if found is None:
         raise InvalidArgument(f"invalid value for size: {text}")
-    return number * _UNITS[found[2].lower()]
+    return found

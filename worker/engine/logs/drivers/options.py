@@ -17,6 +17,7 @@ from api.types.container import LogConfig
 from api.wire.booleans import FALSE, TRUE, parse_bool
 from base import patterns, trust
 from base.clock import NS, parse_duration
+from base.text import size as parse_size
 from base.text import whole
 
 LOCAL = ("json-file", "local", "none")
@@ -76,7 +77,6 @@ _OWN: dict[str, frozenset[str]] = {
     },
 }
 _TRANSPORTS = ("tcp", "tcp+tls", "udp", "unix", "unixgram")
-_SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,18})?)\s*([kmgtp]?)(?:i?b)?", re.IGNORECASE)
 _NAMED = ("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp")
 FACILITIES = {name: number for number, name in enumerate(_NAMED)} | {f"local{n}": 16 + n for n in range(8)}
 SYSLOG_FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
@@ -160,8 +160,7 @@ def log_limits(options: Mapping[str, str], *, cache: bool = False) -> tuple[int,
     size = options.get(f"{prefix}max-size", "")
     largest = SPOOL_BYTES if cache else 0
     if size and size != "-1":
-        match = _SIZE.fullmatch(size)
-        largest = _decimal_bytes(match) if match is not None else 0
+        largest = parse_size(size, base=1000) or 0  # dockerd's units for log files are decimal
         if largest == 0:
             raise InvalidArgument(f"invalid value for {prefix}max-size: {size!r}")
     files = whole(options.get(f"{prefix}max-file", str(SPOOL_FILES) if cache else "1"))
@@ -180,13 +179,8 @@ def log_file_limits(config: LogConfig) -> tuple[int, int]:
     return log_limits(options, cache=is_remote(config))
 
 
-def _decimal_bytes(match: re.Match[str]) -> int:
-    """Sizes of log files are in powers of ten, whatever their unit says, as with dockerd."""
-    return int(float(match[1]) * 1000 ** " kmgtp".index(match[2].lower() or " "))
-
-
 def _size(prefix: str, text: str) -> None:
-    if _SIZE.fullmatch(text) is None:
+    if parse_size(text) is None:
         raise InvalidArgument(f"{prefix}invalid size: '{text}'")
 
 
