@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from tests.differential import normal
 from tests.differential.scenario import Kind, Known, Step
+
+ABSENT = "(absent)"
+Path = tuple[tuple[str, normal.Json, normal.Json], ...]
 
 
 @dataclass(frozen=True)
@@ -26,6 +29,8 @@ class Difference:
     place: str
     shoald: str
     dockerd: str
+    path: Path = field(default=(), compare=False, repr=False)
+    """The JSON values that contain the difference, outermost first: (key, shoald's, dockerd's)."""
 
     def __str__(self) -> str:
         if "\n" in self.shoald + self.dockerd:
@@ -83,26 +88,27 @@ def _stream(place: str, ours: str, theirs: str) -> list[Difference]:
     return [] if plain == expected else [Difference(place, plain, expected)]
 
 
-def _values(place: str, ours: normal.Json, theirs: normal.Json) -> list[Difference]:
+def _values(place: str, ours: normal.Json, theirs: normal.Json, name: str = "", outer: Path = ()) -> list[Difference]:
+    path = (*outer, (name, ours, theirs))
     if isinstance(ours, dict) and isinstance(theirs, dict):
         found = []
         for key in sorted({*ours, *theirs}):
             if key in ours and key in theirs:
-                found += _values(f"{place}/{key}", ours[key], theirs[key])
+                found += _values(f"{place}/{key}", ours[key], theirs[key], key, path)
             else:
-                found.append(Difference(f"{place}/{key}", _shown(ours, key), _shown(theirs, key)))
+                found.append(Difference(f"{place}/{key}", _shown(ours, key), _shown(theirs, key), path))
         return found
     if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
         pairs = enumerate(zip(ours, theirs, strict=True))
-        return [each for index, (left, right) in pairs for each in _values(f"{place}/{index}", left, right)]
+        return [each for index, pair in pairs for each in _values(f"{place}/{index}", *pair, str(index), path)]
     # True == 1 in Python, not in JSON.
     if ours == theirs and type(ours) is type(theirs):
         return []
-    return [Difference(place, repr(ours), repr(theirs))]
+    return [Difference(place, repr(ours), repr(theirs), outer)]
 
 
 def _shown(values: dict[str, normal.Json], key: str) -> str:
-    return repr(values[key]) if key in values else "(absent)"
+    return repr(values[key]) if key in values else ABSENT
 
 
 def _indented(block: str) -> str:

@@ -20,7 +20,15 @@ from tests.differential.compare import Difference, Outcome
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.flags import flags
 from tests.differential.generator.generate import ASKED, Help
-from tests.differential.generator.meant import AFTER_COPY, SWAP_SET_FREE, meant, same_words
+from tests.differential.generator.meant import (
+    AFTER_COPY,
+    SWAP_SET_FREE,
+    after_failed_commits,
+    after_failed_starts,
+    meant,
+    same_words,
+    with_health_checks,
+)
 from tests.differential.generator.requested import REQUESTED
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, Sequence
@@ -80,7 +88,7 @@ class Duel:
         with ThreadPoolExecutor(2) as pool:
             theirs, ours = pool.map(lambda engine: self._run(sequence, engine), (self.dockerd, self.shoald))
         names = [name for command in sequence for name in (_name(command), "in vain")]
-        return list(_differences([*names, "end", "left"], ours, theirs, _also_meant(sequence)))
+        return list(_differences([*names, "end", "left"], ours, theirs, _also_meant(sequence, theirs[::2])))
 
     def _run(self, sequence: Sequence, engine: Engine) -> list[Outcome]:
         directory = engine.scratch / TAG
@@ -132,14 +140,50 @@ class Duel:
         return [*played, replace(survey, out=survey.out.replace(str(directory), "<dir>")), left]
 
 
-def _also_meant(sequence: Sequence) -> tuple[Meant, ...]:
-    """The entries that count only for sequences with certain commands."""
+def _also_meant(sequence: Sequence, outcomes: list[Outcome]) -> tuple[Meant, ...]:
+    """The entries that count only for sequences with certain commands. `outcomes`: dockerd's, for each command."""
     requested = any(isinstance(command, Request) for command in sequence)
     names = [_name(command) for command in sequence]
     after_copy = "cp" in names and "commit" in names[names.index("cp") :]
     set_free = any(_name(command) == "update" and ("--memory-swap", "-1") in command.flags for command in sequence)
-    lists = ((requested, REQUESTED), (after_copy, AFTER_COPY), (set_free, SWAP_SET_FREE))
+    failed = [command for command, outcome in zip(sequence, outcomes, strict=False) if _refused(outcome)]
+    starts = sum(_starts(command) for command in failed)
+    commits = sum(_name(command) == "commit" or command.verb[-1].startswith("/commit") for command in failed)
+    checks = set(_health_checks(sequence))
+    lists = (
+        (requested, REQUESTED),
+        (after_copy, AFTER_COPY),
+        (set_free, SWAP_SET_FREE),
+        (starts, after_failed_starts(starts)),
+        (commits, after_failed_commits(commits)),
+        (checks, with_health_checks(checks)),
+    )
     return tuple(entry for counts, entries in lists if counts for entry in entries)
+
+
+def _refused(outcome: Outcome) -> bool:
+    return outcome.code >= 400 or "Error response from daemon" in outcome.err
+
+
+def _starts(command: Command) -> int:
+    """How many containers the command starts, at most."""
+    verb = _name(command).removeprefix("container ")
+    if verb in ("start", "restart") and not isinstance(command, Request):
+        return max(1, len(command.rest))
+    return int(verb in ("run", "start", "restart"))
+
+
+def _health_checks(sequence: Sequence) -> Iterator[str]:
+    """Their commands, as in the events of dockerd."""
+    for name, *value in (flag for command in sequence for flag in command.flags):
+        if name == "--health-cmd":
+            yield f"/bin/sh -c {value[0]}"
+        elif name == "Healthcheck":
+            match json.loads(value[0]):
+                case {"Test": ["CMD", *words]}:
+                    yield " ".join(words)
+                case {"Test": ["CMD-SHELL", script]}:
+                    yield f"/bin/sh -c {script}"
 
 
 def _name(command: Command) -> str:

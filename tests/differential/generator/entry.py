@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.differential.compare import Difference
@@ -18,10 +19,12 @@ class Meant:
     dockerd: str = r".*"
     ends: bool = False
     """The command's status and output, and what follows in the sequence, differ for the same reason."""
+    when: Callable[[Difference], bool] | None = None
+    """What the reason states and the patterns cannot check (conditions.py)."""
 
     def covers(self, found: Difference) -> bool:
         """Whether this difference is it."""
-        return all(
+        matches = all(
             re.fullmatch(pattern, value, re.DOTALL)
             for pattern, value in (
                 (self.place, found.place),
@@ -29,3 +32,4 @@ class Meant:
                 (self.dockerd, found.dockerd),
             )
         )
+        return matches and (self.when is None or self.when(found))

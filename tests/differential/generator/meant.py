@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from dataclasses import replace
 
 from tests.differential.compare import Difference
+from tests.differential.generator import conditions
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.refusals import REFUSALS
 
@@ -18,6 +20,7 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r"end\.json/.*/HostConfig/MaskedPaths",
         "/proc/interrupts, which tells of other work on the machine, is hidden, too",
+        when=conditions.only_adds("/proc/interrupts"),
     ),
     Meant(
         r"(end\.json/networks/bridge|(network )?inspect\.json/\d)/Options/com\.docker\.network\.bridge\.name",
@@ -40,8 +43,24 @@ MEANT: tuple[Meant, ...] = (
         "who joins another's network has its names from the creation on, not only after a start",
         dockerd="''",
     ),
-    Meant(r"end\.json/containers/.*/NetworkSettings/Sandbox(ID|Key)", "a container that ended has no sandbox", "''"),
-    Meant(r"end\.json/(rows|containers)/.*/Networks/.*", "a container that ended has no address", r"''|0"),
+    Meant(
+        r"end\.json/containers/.*/NetworkSettings/Sandbox(ID|Key)",
+        "a container that ended has no sandbox",
+        "''",
+        when=conditions.has_ended,
+    ),
+    Meant(
+        r"end\.json/containers/.*/NetworkSettings/SandboxKey",
+        "a container on the host's network has no namespace file; dockerd names one for the host's namespace",
+        "''",
+        when=conditions.on_host_network,
+    ),
+    Meant(
+        r"end\.json/(rows|containers)/.*/Networks/.*",
+        "a container that ended has no address",
+        r"''|0",
+        when=conditions.has_ended,
+    ),
     Meant(
         r"network inspect\.out",
         "the engine's choice of a gateway is shown, too",
@@ -50,12 +69,13 @@ MEANT: tuple[Meant, ...] = (
     ),
     Meant(r".*/(GwPriority|EnableIPv4)", "came with API 1.48"),
     Meant(r".*/files//dev/core", "crun makes the link, runc does not", dockerd=r"\(absent\)"),
-    Meant(r".*/mounts/(/proc/.*|/sys.*|/dev/console)", "the mounts are crun's"),
+    Meant(r".*/mounts/(/proc/.*|/sys.*|/dev/console)", "the mounts are crun's", when=conditions.mount_as_strict),
     Meant(
         r".*/mounts//",
         "nothing of the host is ever mounted below a root",
         r"'(r[ow],relatime) overlay'",
         r"'(r[ow],relatime) master overlay'",
+        when=conditions.same_without(" master"),
     ),
     Meant(r".*/resolv/#?", "dockerd explains the file in comments"),
     Meant(
@@ -70,16 +90,17 @@ MEANT: tuple[Meant, ...] = (
         r"\['(db )?gen-[\w.]+', '[^']*'\]|\['db', '[^']*'\]",
         r"'(?!gen-|db\b)[^']*'",
     ),
-    Meant(r".*/files//dev/null", "crun gives the standard streams to the container's user"),
+    Meant(
+        r".*/files//dev/null",
+        "crun gives the standard streams to the container's user",
+        when=conditions.same_without(r"(?<=\d )\d+:\d+(?= )"),
+    ),
     Meant(
         r".*\.json/.*mounts/.*",
         "volumes don't follow mounts of the host",
         r"'(r[ow],[^ ]*) .*",
         r"'(r[ow],[^ ]*) master .*",
-    ),
-    Meant(
-        r"end\.json/events/network .* (connect|disconnect)",
-        "a start that fails has joined its networks before",
+        when=conditions.same_without(" master"),
     ),
     Meant(
         r"end\.json/containers/.*/BlkioWeight(Device)?",
@@ -103,11 +124,6 @@ MEANT: tuple[Meant, ...] = (
         "an image of this sequence has the time of its making",
         r"'sha256:.*'",
         r"'sha256:.*'",
-    ),
-    Meant(
-        r"end\.json/events/volume .* (un)?mount",
-        "a start that fails has mounted its volumes before",
-        dockerd=r"\(absent\)|\['[^']*'(, '[^']*')*\]",
     ),
     Meant(r"end\.json/.*/Mounts/\d/(Name|Driver)", "empty for binds: programs rely on the fields", "''", r"\(absent\)"),
     Meant(r".*/(addresses|links)/(shoal0|docker0)", "the default bridge's link has a name of its own"),
@@ -136,20 +152,10 @@ MEANT: tuple[Meant, ...] = (
         ends=True,
     ),
     Meant(
-        r"end\.json/events/container .* (un)?pause",
-        "a commit that can't be does not stop the container",
-        r"\(absent\)",
-    ),
-    Meant(
-        r"end\.json/events/container .* (un)?pause",
-        "a commit that can't be does not stop the container; the docker CLI asks dockerd for it twice",
-        r"\['[^']*'\]",
-        r"\[('[^']*')(, \1){2,}\]",
-    ),
-    Meant(
         r".*/limits/Max open files",
         "a command in a container has its soft limit; with runc it may find the hard one in its place",
         dockerd=r"'(\d+) \1 files'",
+        when=conditions.same_hard_limit,
     ),
     Meant(
         r".*/cgroup/cpu/cpu\.cfs_quota_us",
@@ -180,18 +186,16 @@ MEANT: tuple[Meant, ...] = (
     Meant(
         r".*/(HostPort|PublicPort)|(port|ps|container ls)\.out",
         "sequences that are played side by side share the free ports",
-        dockerd=r".*\b32[789]\d\d\b.*",
-    ),
-    Meant(
-        r"events\.out",
-        "a start that fails has joined its networks and mounted its volumes before",
-        r".*(network (dis)?connect|volume (un)?mount) .*",
+        r".*\b32[789]\d\d\b.*",
+        r".*\b32[789]\d\d\b.*",
+        when=conditions.same_without(r"\b32[789]\d\d\b"),
     ),
     Meant(
         r".*/mounts/.*",
         "a tmpfs has the mode of the image's directory from the first moment on",
         r"'(r[ow],.* tmpfs r[ow].*),mode=\d+'",
         r"'r[ow],.* tmpfs r[ow].*'",
+        when=conditions.same_without(r",mode=\d+"),
     ),
     Meant(
         r"volume prune\.out|end\.json/events/volume  prune.*",
@@ -202,17 +206,6 @@ MEANT: tuple[Meant, ...] = (
         r"end\.json/events/image .* delete(/\d+)?",
         "the labels of an image are told with its removal, too",
         dockerd="''",
-    ),
-    Meant(
-        r"end\.json/events/container .* exec_(create|start|die).*",
-        "health checks are no commands of a user",
-        r"\(absent\)",
-        r".*execID=.*",
-    ),
-    Meant(
-        r"end\.json/events/container .* detach",
-        "the client of a start that fails sometimes hangs up before dockerd has closed the stream",
-        r"\(absent\)",
     ),
     Meant(
         r"end\.json/containers/.*/State/Health/Status",
@@ -237,6 +230,7 @@ MEANT: tuple[Meant, ...] = (
         "a container that can't be made does not end",
         r"(?!.*container destroy).*",
         r"(.*\n)?container destroy <id>(\n.*)?",
+        when=conditions.same_lines_without("container destroy <id>"),
     ),
     Meant(
         r"rmi\.out",
@@ -274,6 +268,61 @@ SWAP_SET_FREE: tuple[Meant, ...] = (
     ),
 )
 """For sequences with `update --memory-swap -1`."""
+
+
+def after_failed_starts(count: int) -> tuple[Meant, ...]:
+    """For sequences in which so many starts of containers have failed."""
+    return (
+        Meant(
+            r"end\.json/events/(network .* (dis)?connect|volume .* (un)?mount)",
+            "a start that fails may have joined its networks and mounted its volumes before",
+            when=conditions.counts_differ_by_at_most(count),
+        ),
+        Meant(
+            r"events\.out",
+            "a start that fails may have joined its networks and mounted its volumes before",
+            r".*(network (dis)?connect|volume (un)?mount) .*",
+            when=conditions.same_lines_without(r"(network (dis)?connect|volume (un)?mount|container detach) .*"),
+        ),
+        Meant(
+            r"end\.json/events/container .* detach",
+            "the client of a start that fails sometimes hangs up before dockerd has closed the stream",
+            r"\(absent\)",
+            when=conditions.counts_differ_by_at_most(count),
+        ),
+    )
+
+
+def after_failed_commits(count: int) -> tuple[Meant, ...]:
+    """For sequences in which so many commits have failed."""
+    return (
+        Meant(
+            r"end\.json/events/container .* (un)?pause",
+            "a commit that fails does not pause the container",
+            r"\(absent\)",
+            when=conditions.counts_differ_by_at_most(2 * count),
+        ),
+        Meant(
+            r"end\.json/events/container .* (un)?pause",
+            "a commit that fails does not pause the container; the docker CLI asks dockerd for it twice",
+            r"\['[^']*'\]",
+            r"\[('[^']*')(, \1){2,}\]",
+            when=conditions.counts_differ_by_at_most(2 * count),
+        ),
+    )
+
+
+def with_health_checks(commands: Collection[str]) -> tuple[Meant, ...]:
+    """For sequences that give containers these commands as health checks."""
+    return (
+        Meant(
+            r"end\.json/events/container .* exec_(create|start|die).*",
+            "health checks have no exec events",
+            r"\(absent\)",
+            r".*execID=.*",
+            when=conditions.only_execs_of(commands),
+        ),
+    )
 
 
 def meant(found: Difference, more: tuple[Meant, ...] = ()) -> Meant | None:

@@ -3,6 +3,7 @@ checks them: its own sequences are not excused by this list."""
 
 from __future__ import annotations
 
+from tests.differential.generator import conditions
 from tests.differential.generator.entry import Meant
 
 REQUESTED: tuple[Meant, ...] = (
@@ -75,6 +76,7 @@ REQUESTED: tuple[Meant, ...] = (
     Meant(
         r"end\.json/containers/.*/(ExposedPorts|PortBindings)/.*",
         "a port is kept with its protocol, and each of a range by itself",
+        when=conditions.same_ports,
     ),
     Meant(
         r"end\.json/containers/.*/Devices/\d+/CgroupPermissions",

@@ -8,6 +8,7 @@ from itertools import chain
 from typing import Any
 
 from tests.differential.compare import Difference
+from tests.differential.generator import conditions
 from tests.differential.generator import meant as single
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.swarm.shapes import GIVEN_UP, REPLACED, RUN, RUNS
@@ -282,9 +283,14 @@ MEANT: tuple[Meant, ...] = (
     ),
     Meant(r"end\.json/networks/.*/Labels", "no labels are an empty map", "{}", "None"),
     Meant(r"end\.json/containers/.*/HostConfig/Devices", "no devices are no devices", r"\[\]", "None"),
-    Meant(r"end\.json/containers/.*/Networks/ingress/IPPrefixLen", _INGRESS),
-    Meant(r"end\.json/sees/.*/routes/subnet/.*", _INGRESS, r".*'dev link.*|\(absent\)"),
-    Meant(r"end\.json/services/.*/VirtualIPs/\d/Addr", _INGRESS, r"'<.* on ingress>/16'"),
+    Meant(r"end\.json/containers/.*/Networks/ingress/IPPrefixLen", _INGRESS, "16", "24"),
+    Meant(r"end\.json/sees/.*/routes/subnet/.*", _INGRESS, when=conditions.one_route_is_wider),
+    Meant(
+        r"end\.json/services/.*/VirtualIPs/\d/Addr",
+        _INGRESS,
+        r"'<.* on ingress>/16'",
+        when=conditions.same_without("/(16|24)"),
+    ),
     Meant(
         r"end\.json/sees/.*/hosts/<.* on ingress>",
         "a task that is on no other network knows its own name, too",

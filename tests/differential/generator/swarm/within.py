@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from tests.differential.generator import conditions
 from tests.differential.generator.entry import Meant
 from tests.differential.generator.swarm.shapes import ENDED, GIVEN_UP, OVER, PENDING, REPLACED, RUNS, STOPPED
 
 _PROVEN = "with start-first, what serves stays until the new task has proven itself"
+_BY_ID = "the docker CLI sorts networks by their ids, which are chance"
 _NUMBERED = r"'([\w-]+-\d|(T=)?\d(-\S+)?)'"
 WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
     (
@@ -189,12 +191,9 @@ WITHIN: tuple[tuple[str, tuple[Meant, ...]], ...] = (
     (
         r"--network-add",
         (
-            Meant(
-                r"end\.json/sees/.*/dns/.*|end\.json/services/.*/Networks/\d/Aliases/\d|end\.json/tasks/.*/networks/\d",
-                "the docker CLI sorts networks by their ids, which are chance",
-                "'.*'",
-                "'.*'",
-            ),
+            Meant(r"end\.json/sees/.*/dns/.*", _BY_ID, "'<.*>'", "'<.*>'", when=conditions.same_without(" on [^>]*")),
+            Meant(r"end\.json/services/.*/Networks/\d/Aliases/\d", _BY_ID, when=conditions.reordered("Networks")),
+            Meant(r"end\.json/tasks/.*/networks/\d", _BY_ID, when=conditions.reordered("networks")),
         ),
     ),
     (

@@ -1,0 +1,191 @@
+"""An accepted difference does not excuse a fault that only resembles it.
+
+Each case has what dockerd shows, the accepted way in which shoald differs, and invented faults that must be reported.
+They go through the generator's own comparison.
+"""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.differential.compare import Outcome
+from tests.differential.generator import duel
+from tests.differential.generator.requests import Request
+from tests.differential.generator.sequence import Command
+from tests.differential.generator.swarm import duel as swarm_duel
+from tests.differential.generator.swarm.meant import meant as swarm_meant
+
+OK, REFUSED = Outcome(0, "", ""), Outcome(125, "", "docker: Error response from daemon: no.\n")
+RUN = (Command(("run",)), OK)
+FAILED_RUN = (Command(("run",)), REFUSED)
+FAILED_COMMIT = (Command(("commit",)), REFUSED)
+HEALTHY_RUN = (Command(("run",), (("--health-cmd", "true"),)), OK)
+REQUEST = (Request(("POST", "/containers/create")), Outcome(201, "", ""))
+
+
+def outcome(value):
+    return Outcome(0, value if isinstance(value, str) else json.dumps(value), "")
+
+
+def reported(ours, theirs, step="end", after=()):
+    sequence, outcomes = tuple(command for command, _ in after), [each for _, each in after]
+    return list(duel._differences([step], [outcome(ours)], [outcome(theirs)], duel._also_meant(sequence, outcomes)))
+
+
+def check(shape, dockerd, accepted, faults, **context):
+    assert accepted != dockerd
+    assert not reported(shape(accepted), shape(dockerd), **context)
+    assert [fault for fault in faults if not reported(shape(fault), shape(dockerd), **context)] == []
+
+
+def sees(topic, name):
+    return lambda value: {"sees": {"/c": {topic: {name: value} if value else {}}}}
+
+
+def container(state, **fields):
+    return {"containers": {"/c": {"State": {"Running": state == "running"}, **fields}}}
+
+
+def events(**by_action):
+    return lambda count: {"events": {key: [text] * count for key, text in by_action.items() if count}}
+
+
+STRICT = "ro,nosuid,nodev,noexec,relatime"
+
+
+@pytest.mark.parametrize(
+    ("path", "dockerd", "accepted", "faults"),
+    [
+        (
+            "/sys",
+            f"{STRICT} sysfs ro",
+            f"{STRICT} sysfs rw",
+            [
+                "rw,nosuid,nodev,noexec,relatime sysfs rw",
+                [f"{STRICT} sysfs rw", "rw,nosuid,nodev,noexec,relatime sysfs rw"],
+                "ro,relatime sysfs rw",
+                None,
+            ],
+        ),
+        ("/proc/kcore", "rw,nosuid tmpfs rw,mode=755", "ro,relatime devtmpfs rw,mode=755", [None, "rw proc rw"]),
+        ("/proc/sys", f"{STRICT} proc rw", "ro,relatime proc rw", [None, "rw,relatime proc rw"]),
+        ("/proc/interrupts", None, "ro,relatime devtmpfs rw", ["rw,relatime proc rw"]),
+        ("/sys/firmware", "ro,relatime tmpfs ro", "ro,relatime tmpfs rw", ["rw,relatime tmpfs rw,mode=755"]),
+        ("/data", "ro,relatime master ext4 rw", "ro,relatime ext4 rw", ["rw,relatime ext4 rw"]),
+        ("/", "ro,relatime master overlay", "ro,relatime overlay", ["rw,relatime overlay"]),
+    ],
+)
+def test_mounts_that_protect_less(path, dockerd, accepted, faults):
+    check(sees("mounts", path), dockerd, accepted, faults)
+
+
+def test_masked_paths_that_are_lost():
+    def shape(paths):
+        return container("running", HostConfig={"MaskedPaths": paths})
+
+    masked = ["/proc/acpi", "/proc/kcore"]
+    check(shape, masked, [*masked, "/proc/interrupts"], [[], None, ["/proc/interrupts"]])
+
+
+@pytest.mark.parametrize(("state", "is_fault"), [("running", True), ("exited", False)])
+@pytest.mark.parametrize("field", ["IPAddress", "Gateway"])
+def test_a_running_container_without_an_address(state, is_fault, field):
+    def shape(address):
+        settings = {"NetworkSettings": {"Networks": {"bridge": {field: address}}}}
+        return container(state, **settings) | {"rows": {"/c": settings}}
+
+    assert len(reported(shape(""), shape("172.17.0.2"))) == 2 * is_fault
+
+
+@pytest.mark.parametrize(("network", "is_fault"), [("bridge", True), ("host", False)])
+def test_a_running_container_without_a_sandbox(network, is_fault):
+    ours, theirs = (
+        container("running", NetworkSettings={"SandboxKey": key, "Networks": {network: {}}}) for key in ("", "/run/x")
+    )
+    assert bool(reported(ours, theirs)) == is_fault
+
+
+def test_wrong_output_beside_a_chosen_port():
+    port = "80/tcp -> 0.0.0.0:{}\n".format
+    check(str, port(32768), port(32771), ["", port(80), port(32768).replace("tcp", "udp")], step="port")
+    row = "{} 0.0.0.0:{}->80/tcp\n".format
+    check(str, row("a", 32768), row("a", 32771), ["", row("b", 32768), row("a", 32768) * 2], step="ps")
+
+
+def test_missing_connect_events():
+    shape = events(**{"network bridge connect": "container=<id> type=bridge"})
+    check(shape, 2, 1, [0], after=[RUN, FAILED_RUN])
+    assert reported(shape(1), shape(2), after=[RUN, RUN])
+
+
+def test_docker_events_without_the_events_of_containers():
+    kept = "container create <id>\ncontainer die <id>\ncontainer start <id>\nnetwork connect <id>"
+    dockerd = f"{kept}\nnetwork disconnect <id>"
+    check(str, dockerd, kept, ["network connect <id>"], step="events", after=[RUN, FAILED_RUN])
+    assert reported(kept, dockerd, step="events", after=[RUN])
+    check(str, f"container destroy <id>\n{kept}", kept, [""], step="events")
+
+
+@pytest.mark.parametrize(("command", "is_fault"), [("/bin/sh -c true", False), ("ls /", True)])
+def test_missing_events_of_a_users_exec(command, is_fault):
+    actions = (f"exec_create: {command}", f"exec_start: {command}", "exec_die")
+    shape = events(**{f"container c {action}": "execID=<id>" for action in actions})
+    assert len(reported(shape(0), shape(1), after=[HEALTHY_RUN])) == 3 * is_fault
+    assert len(reported(shape(0), shape(1), after=[RUN])) == 3
+
+
+def test_missing_events_of_a_pause():
+    shape = events(**{"container c pause": "image=busybox"})
+    check(shape, 3, 1, [0], after=[FAILED_COMMIT])
+    assert reported(shape(0), shape(1), after=[RUN])
+
+
+def test_an_ignored_ulimit():
+    check(sees("limits", "Max open files"), "512 512 files", "256 512 files", ["1024 1048576 files", None])
+
+
+def test_port_bindings_that_are_wrong_or_lost():
+    def shape(bindings):
+        return container("running", HostConfig={"PortBindings": bindings})
+
+    bound, other = [{"HostPort": "18080"}], [{"HostPort": "1"}]
+    faults = [{}, {"80/tcp": other}, {"80/udp": bound}, {"80/tcp": bound, "81/tcp": bound}]
+    check(shape, {"80": bound}, {"80/tcp": bound}, faults, after=[REQUEST])
+    check(shape, {"80-81/tcp": bound}, {"80/tcp": bound, "81/tcp": bound}, [{"80/tcp": bound}], after=[REQUEST])
+
+
+def reported_in_swarm(ours, theirs):
+    found = swarm_duel._between("end", outcome(ours), outcome(theirs))
+    assert found
+    return [each for each in found if not swarm_meant(each, "docker service update --network-add n web")]
+
+
+def test_a_service_name_that_does_not_resolve():
+    shape = sees("dns", "web")
+    dockerd = shape("<web on a>")
+    assert not reported_in_swarm(shape("<web on b>"), dockerd)
+    assert reported_in_swarm({"sees": {"/c": {"dns": {"web": ""}}}}, dockerd)
+    assert reported_in_swarm(shape("<db on a>"), dockerd)
+
+
+def test_a_task_on_the_wrong_network():
+    def shape(*networks):
+        return {"tasks": {"web.1": [{"networks": networks}]}}
+
+    assert not reported_in_swarm(shape("b", "a"), shape("a", "b"))
+    assert reported_in_swarm(shape("a", "c"), shape("a", "b"))
+
+
+def test_a_missing_route():
+    def shape(wide, narrow):
+        routes = {"subnet/16": ["dev link scope link"] * wide, "subnet/24": ["dev link scope link"] * narrow}
+        return {
+            "sees": {"/c": {"routes": {key: each if each[1:] else each[0] for key, each in routes.items() if each}}}
+        }
+
+    assert not reported_in_swarm(shape(2, 1), shape(1, 2))
+    assert not reported_in_swarm(shape(2, 0), shape(1, 1))
+    assert reported_in_swarm(shape(2, 0), shape(1, 2))
+    assert reported_in_swarm(shape(1, 0), shape(1, 1))
