@@ -75,8 +75,9 @@ from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.troubles import Split
 from manager.visits import Visits
-from raft.errors import NotLeader
+from raft.errors import LogRolledBack, NotLeader
 from raft.node import RaftConfig, RaftNode
+from raft.storage.mark import mark_as_rolled_back
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.grpc import GrpcTransport
 
@@ -263,6 +264,9 @@ class Manager:
             rest = {method: entry for method, entry in handlers.items() if method not in ours}
             gate.open(service(rest, verify=self._tls.verify))
             await self._serve(parts, ready, new)
+        except LogRolledBack:
+            mark_as_rolled_back(storage.path)
+            raise
         finally:
             await server.stop(STOP_GRACE_S)
             if self._parts is not None:
@@ -311,7 +315,7 @@ class Manager:
             found_at=self._config.advertise_addr if self._founding is not None else "",
         )
         self.store.bind(raft)
-        membership = Membership(self.store, raft)
+        membership = Membership(self.store, raft, self._transport.answers_elsewhere)
         writes = Writes(self.store, membership, new_token, self._identity.node_id)
         link = LeaderLink(raft, self._channel, self._heard_of_move)
         settling = Settling(self.store).handlers(writes.handlers())

@@ -40,7 +40,11 @@ def new_raft_id() -> int:
 class Membership:
     """Satisfies `manager.controlapi.writes.RaftMembers`."""
 
-    def __init__(self, store: Store, raft: RaftNode) -> None:
+    def __init__(
+        self, store: Store, raft: RaftNode, answers_elsewhere: Callable[[int, str], bool] = lambda raft_id, addr: False
+    ) -> None:
+        """`answers_elsewhere`: whether a member still answers at its recorded address, if that is not `addr`."""
+        self._answers_elsewhere = answers_elsewhere
         self._store = store
         self._raft = raft
         self._changing = asyncio.Lock()
@@ -141,9 +145,15 @@ class Membership:
         check_joiner(self._store.view(), operation.level)
         raft_id = new_raft_id()
         async with self._changing:
+            rejoined_at = 0
             if node.manager_status is not None and node.manager_status.raft_id:
+                self._refuse_clone(node.id, node.manager_status, operation.addr)
+                before = self._raft.status().members.get(node.manager_status.raft_id)
+                voted = before is not None and not before.learner
+                rejoined_at = self._store.clock.now_ns() if voted else node.manager_status.rejoined_at
                 await self.remove(node.manager_status.raft_id)
-            await self._set_manager_status(operation.node_id, ManagerStatus(raft_id=raft_id, addr=operation.addr))
+            status = ManagerStatus(raft_id=raft_id, addr=operation.addr, rejoined_at=rejoined_at)
+            await self._set_manager_status(operation.node_id, status)
             await self._in_turn(lambda: self._raft.add_learner(raft_id, operation.addr))
         log.info("manager joins node=%s raft_id=%x addr=%s", operation.node_id, raft_id, operation.addr)
         return RaftJoinResponse(raft_id=raft_id, peers=self._peers())
@@ -168,6 +178,7 @@ class Membership:
         if node is None or node.manager_status is None:
             raise errors.NotFound(f"node {operation.node_id} is no manager")
         status = node.manager_status
+        self._refuse_clone(node.id, status, operation.addr)
         member = self._raft.status().members.get(status.raft_id)
         if member is not None and member.addr != operation.addr:
             await self._in_turn(lambda: self._raft.update_addr(status.raft_id, operation.addr))
@@ -183,6 +194,10 @@ class Membership:
         }
 
     # --- steps --------------------------------------------------------------------------------------------------
+
+    def _refuse_clone(self, node_id: str, status: ManagerStatus, addr: str) -> None:
+        if self._answers_elsewhere(status.raft_id, addr):
+            raise errors.Unavailable(f"manager {node_id} still answers at {status.addr}, so it has not moved to {addr}")
 
     async def _in_turn(self, change: Callable[[], Awaitable[None]]) -> None:
         """Try a change until its turn: Raft makes a single change at a time, and each takes a round trip."""

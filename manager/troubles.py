@@ -29,6 +29,8 @@ LONG_NS: Final = 10 * 60 * NS
 FALLS: Final = 3
 """A node that was lost so often within `FALLS_NS` is unsteady."""
 FALLS_NS: Final = 30 * 60 * NS
+REJOINED_NS: Final = 60 * 60 * NS
+"""For this long, a manager that had to give up its log is reported."""
 RENEWAL_SHARE: Final = 0.15
 """Certificates are renewed long before so little of their life is left."""
 PAUSED: Final = {phases.PAUSED: "update paused", phases.ROLLBACK_PAUSED: "rollback paused"}
@@ -138,6 +140,28 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
                 "docker system prune -a on that node removes what nobody uses",
             )
         yield from _certificate(node, now)
+        yield from _identity(node, now)
+
+
+def _identity(node: Node, now: int) -> Iterator[Trouble]:
+    """Signs of a data root that was copied, or put back."""
+    if node.clone_addr:
+        yield _of_node(
+            node,
+            "membership",
+            f"Node {_name(node)} is cloned: the hosts at {node.status.addr} and {node.clone_addr} have its identity",
+            f"the second host, at {node.clone_addr}, is refused and gets no tasks",
+            "on the copy, where docker info shows the error: docker swarm leave --force, then join it as a new node",
+        )
+    rejoined_at = node.manager_status.rejoined_at if node.manager_status is not None else 0
+    if rejoined_at and now - rejoined_at < REJOINED_NS:
+        yield _of_node(
+            node,
+            "raft",
+            f"The Raft log of {_name(node)} was rolled back, lost or damaged",
+            f"the manager set it aside and joined again {span(now - rejoined_at)} ago",
+            "nothing, if its disk was restored from a snapshot; otherwise check that disk",
+        )
 
 
 def _certificate(node: Node, now: int) -> Iterator[Trouble]:

@@ -43,3 +43,10 @@ class LeadershipLost(Unavailable):
 
 class StorageCorrupt(Internal):
     """A record of the raft log is missing or fails its checksum: this member must not go on."""
+
+
+class LogRolledBack(StorageCorrupt):
+    """The leader has shown that the log lacks entries which this member had acknowledged."""
+
+    def __init__(self) -> None:
+        super().__init__("the raft log lacks entries that this manager had acknowledged: its disk was rolled back")

@@ -24,7 +24,7 @@ from raft.contract import Applied, RaftConfig, StateMachine
 from raft.core.membership import AddLearner, Change, Membership, Promote, Remove, UpdateAddr
 from raft.core.messages import NOBODY, Entry, EntryKind, Message, Ready, Snapshot, Stored, first_member
 from raft.core.raft import Raft
-from raft.errors import LeadershipLost, NotLeader, fail
+from raft.errors import LeadershipLost, LogRolledBack, NotLeader, fail
 from raft.figures import Figures
 from raft.reads import ReadPoints
 from raft.status import LeadershipChange, Member, Status, leadership_of, status_of
@@ -282,6 +282,9 @@ class RaftNode:
     def receive(self, message: Message) -> None:
         with self._guard():
             self._core.step(message)
+        if self._core.rolled_back:
+            self._failure = LogRolledBack()
+            self._broken.set()
         self._pump()
 
     def connection_lost(self, peer: int) -> None:

@@ -122,6 +122,8 @@ class ManagerStatus(Record, frozen=True, kw_only=True):
     leader: bool = False
     reachability: str = "unknown"
     """`unknown`, `unreachable` or `reachable`."""
+    rejoined_at: int = 0
+    """When the manager gave up its log and its former Raft id to join again, ns; 0 if it never did."""
 
 
 class Certificate(Record, frozen=True, kw_only=True):
@@ -161,6 +163,8 @@ class Node(Record, frozen=True, kw_only=True):
     certificate: Certificate = Certificate()
     attachments: list[NetworkAttachment] = []
     """The node's own place on networks: its gate of the routing mesh on the ingress network."""
+    clone_addr: str = ""
+    """The address of a second host that presents this node's identity and is refused."""
 
 
 class UpdateStatus(Record, frozen=True, kw_only=True):

@@ -167,8 +167,8 @@ class Membership:
         if self._member.manager is None:
             if self._phase is Phase.RETURNING:
                 raise Unavailable("this node is coming back to its swarm; try again in a moment")
-            if self._member.error and self._member.identity.role == "manager":
-                raise Unavailable(self._member.error)
+            if self._member.fault and self._member.identity.role == "manager":
+                raise Unavailable(self._member.fault)
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
         return self._member.manager
 
@@ -227,6 +227,7 @@ class Membership:
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
         state = self._addresses(request, kept=member.state)
         known = {*member.state.remote_managers, *(addr for _, addr in member.remote_managers())}
+        known.add(member.state.moved_from or member.state.advertise_addr)
         if member.manager is not None and (rival := member.manager.rival_addr()):
             known.add(rival)
         await check_force_new_cluster(self._directory, known - {member.state.advertise_addr}, member.connect)
@@ -297,7 +298,7 @@ class Membership:
             return SwarmInfo(local_node_state=shown(self._phase), error=self._error)
         awaited = self._phase is Phase.ENTERED and not self._member.ready
         state = shown(self._phase, awaited=awaited, lost_log=self._member.lost_log)
-        return swarm_info(self._member, state, self._error or (self._member.trouble if awaited else self._member.error))
+        return swarm_info(self._member, state, self._error or (self._member.trouble if awaited else self._member.fault))
 
     # --- steps --------------------------------------------------------------------------------------------------
 
@@ -355,7 +356,7 @@ class Membership:
         others = [addr for _, addr in member.remote_managers() if addr != member.state.advertise_addr]
         if not force:
             raise Unavailable(IS_MANAGER + (ONE_OF_MANAGERS if others else LAST_MANAGER))
-        if others and member.manager is not None:
+        if others and member.manager is not None and not member.agent.identity_holder:  # a clone leaves only itself
             try:
                 async with asyncio.timeout(LEAVE_S):
                     await _resigned(member.manager)

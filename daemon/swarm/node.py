@@ -31,6 +31,7 @@ from ca.tls import channel
 from ca.vault import Vault
 from daemon.swarm.addresses import interface_addresses, way_home
 from daemon.swarm.autolock import Autolock
+from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
@@ -38,7 +39,7 @@ from manager.founding import Founding
 from manager.manager import Manager, ManagerConfig
 from manager.recovery import fault_of_log, lay_log_aside, retire_log
 from manager.telling import Tell, tell_changes, tell_leaders, tell_reachability
-from raft.errors import StorageCorrupt
+from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
 from worker.agent.use import HostUse
 from worker.exec.controller import TaskEngine
@@ -47,6 +48,7 @@ log = logging.getLogger(__name__)
 
 PROMOTION_RETRY_S = 3.0
 DISK_RETRY_S = 2.0
+CLONE_CHECK_S = 1.0
 ROOM_BYTES = 16 << 20
 """Free room without which no manager starts: it would take part in elections, and end at its first write."""
 START_S = 60.0
@@ -104,6 +106,8 @@ class SwarmMember:
         self._settled = asyncio.Event()
         """The managers have taken this node on, or the member has stopped."""
         self._log = RaftLog.USABLE
+        self._original = ""
+        """The address of another manager with this node's identity. No manager runs here meanwhile."""
         seeds = [*([state.advertise_addr] if identity.role == "manager" else []), *state.remote_managers]
         rng = random.Random(secrets.randbits(128))
         self.agent = Agent(
@@ -131,7 +135,7 @@ class SwarmMember:
             again: after a restart. The managers may have let this manager go before a new certificate came, or the Raft
                 log can't be used. In both cases the agent starts alone, and hears the node's role from the managers.
         """
-        if self.identity.role == "manager" and not (again and await self._lacks_disk()):
+        if self.identity.role == "manager" and not (again and (await self._is_clone() or await self._lacks_disk())):
             fault = await self._fault_of_log() if again else ""
             try:
                 if fault:
@@ -148,6 +152,33 @@ class SwarmMember:
         started = asyncio.Event()
         self._owner.spawn(self.agent.run(started), name="agent")
         self._owner.spawn(self._renewer.run(), name="renewer")
+        self._owner.spawn(self._yield_to_original(), name="clones")
+
+    async def _is_clone(self) -> bool:
+        found = await original_manager(self.state, self.identity, self.agent.identity_holder)
+        if found and not self._original:
+            log.error(CLONED.format(found))
+        self._original = found
+        return bool(found)
+
+    async def _yield_to_original(self) -> None:
+        """Two managers with one Raft id could vote twice in a term: the later one stays off while the other runs."""
+        while True:
+            await asyncio.sleep(CLONE_CHECK_S)
+            if not self._original and not (self.manager is not None and self.agent.identity_holder):
+                continue
+            async with self._role_lock:
+                if await self._is_clone():
+                    if self._manager_task is not None:
+                        await cancel_and_wait(self._manager_task)
+                elif self.manager is None and self.identity.role == "manager":
+                    await self._await_disk()
+
+    @property
+    def fault(self) -> str:
+        """What keeps a running member from its work, for `docker info`; empty if nothing does."""
+        other = self._original or self.agent.identity_holder
+        return CLONED.format(other) if other else self.error
 
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
@@ -331,6 +362,8 @@ class SwarmMember:
     # --- the manager --------------------------------------------------------------------------------------------
 
     async def _start_manager(self, founding: Founding | None) -> None:
+        if self._original:
+            raise Unavailable(CLONED.format(self._original))
         config = ManagerConfig(self._directory, self.state.listen_addr, self.state.advertise_addr)
         manager = Manager(
             config,
@@ -353,6 +386,9 @@ class SwarmMember:
         self.manager, self._manager_task, self.error = manager, task, ""
         if self.lost_log:
             self._log = RaftLog.USABLE
+        if self.state.moved_from:
+            self.state = msgspec.structs.replace(self.state, moved_from="")
+            write_state(self._directory, self.state)
 
     async def _run_manager(self, manager: Manager, ready: asyncio.Event) -> ShoalError | None:
         """Run the manager, and return the error at the end. The agent and this node's tasks outlive a manager that
@@ -363,6 +399,9 @@ class SwarmMember:
         try:
             await manager.run(ready)
             self._log = RaftLog.LET_GO
+        except LogRolledBack as error:
+            self._do_without_log(error.message)
+            failure = error
         except ShoalError as error:
             if ready.is_set():  # before, the caller of the start logs the error
                 log.error("the manager ended error=%s", error)

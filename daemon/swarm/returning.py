@@ -6,6 +6,8 @@ import asyncio
 import logging
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from api.errors import Internal, ShoalError, Unauthorized
 from base.clock import Clock
 from ca.identity import CERTIFICATE, Identity, IdentityStore
@@ -48,6 +50,8 @@ async def found_again(directory: Path, vault: Vault, clock: Clock, default: str)
         write_state(directory, state)
     now = readdressed(state, default, interface_addresses())
     if now != state:
+        if identity.role == "manager" and now.advertise_addr != state.advertise_addr:
+            now = replace(now, moved_from=state.moved_from or state.advertise_addr)
         log.info("this node has moved from=%s to=%s", state.advertise_addr, now.advertise_addr)
         write_state(directory, now)
     return now, identity

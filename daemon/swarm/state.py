@@ -42,6 +42,9 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
     """Where others send this node's overlay traffic, if not where it is reached otherwise."""
     default_advertise: str = ""
     """The daemon's setting of that time: another one at a later start moves the node."""
+    moved_from: str = ""
+    """A manager's advertised address before it changed, until the manager has started at the new one. A manager that
+    still answers there has not moved: this host is its clone."""
 
 
 def _kept(directory: Path) -> Twice:

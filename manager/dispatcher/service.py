@@ -37,6 +37,7 @@ from api.types.objects import Node, NodeDescription, NodeState, NodeStatus
 from api.types.use import TaskUse
 from base.clock import NS
 from ca.rotation import trusted
+from manager.dispatcher.clones import Clones
 from manager.dispatcher.draining import POLL_S, Draining
 from manager.dispatcher.figures import Figures
 from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
@@ -80,6 +81,7 @@ class Dispatcher:
         self._not_leader = not_leader
         self.figures = Figures()
         self._sessions = Sessions()
+        self._clones = Clones()
         self._liveness = Liveness()
         self._statuses = StatusWriter(store, self.figures.delays)
         self._draining = Draining(store.clock.monotonic())
@@ -106,6 +108,7 @@ class Dispatcher:
 
     async def run(self) -> None:
         """Serve until cancelled; then every session ends, and its node looks for the next leader."""
+        self._clones = Clones()
         self._liveness = Liveness()
         self._statuses = StatusWriter(self._store, self.figures.delays)
         self._draining = Draining(self._store.clock.monotonic())
@@ -163,7 +166,7 @@ class Dispatcher:
         """Register a node and keep it informed about the swarm."""
         self._require_leader()
         self._refuse_node_of_rival(peer.node_id)
-        session = self._sessions.open(peer.node_id)
+        session = self._open(peer, request.session_id)
         try:
             await self._register(peer, request.description)
             session.check()
@@ -182,6 +185,7 @@ class Dispatcher:
                     await signal.wait()
                     session.check()
         finally:
+            session.connected = False
             self.logs.left(session)
             log.info("session ended node=%s session=%s", session.node_id, session.id)
 
@@ -197,6 +201,9 @@ class Dispatcher:
         node = self._store.view().get(Node, peer.node_id)
         if node is not None and node.status.state is not NodeState.READY:
             await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
+        if session.clone_addr:
+            await self._record_clone(peer.node_id, session.clone_addr)
+            session.clone_addr = ""
         return HeartbeatResponse(
             period_ns=self._period_ns(),
             now_ns=self._store.clock.now_ns(),
@@ -248,6 +255,32 @@ class Dispatcher:
 
     # --- nodes --------------------------------------------------------------------------------------------------
 
+    def _open(self, peer: Peer, previous: str) -> Session:
+        """Raises Conflict for a clone of a connected node."""
+        node, current = self._store.view().get(Node, peer.node_id), self._sessions.connected(peer.node_id)
+        addr, now = host_of(peer.address), self._store.clock.monotonic()
+        if current is not None:  # a node that has moved is alive while it waits for its old connection to time out
+            self._liveness.heard(peer.node_id, now, self._period_s())
+        clone_addr = self._clones.admit(node, current, addr, previous, now) if node is not None else ""
+        session = self._sessions.open(peer.node_id, addr, previous)
+        session.clone_addr = clone_addr
+        return session
+
+    async def _record_clone(self, node_id: str, addr: str) -> None:
+        """An empty address clears the record."""
+
+        def change(batch: Batch) -> None:
+            node = batch.view.get(Node, node_id)
+            if node is not None and node.clone_addr != addr:
+                batch.put(msgspec.structs.replace(node, clone_addr=addr))
+
+        node = self._store.view().get(Node, node_id)
+        if node is None or bool(node.clone_addr) == bool(addr):
+            return  # of several clones, the first stands for all
+        if addr:
+            log.warning("node is cloned node=%s addr=%s clone=%s", node_id, node.status.addr, addr)
+        await self._store.update(Component.DISPATCHER, change)
+
     def _refuse_node_of_rival(self, node_id: str) -> None:
         """A node that is down here works for the old swarm: a session would replace its tasks."""
         node = self._store.view().get(Node, node_id)
@@ -264,6 +297,8 @@ class Dispatcher:
                 raise errors.Forbidden(f"node {peer.node_id} is not part of the swarm")
             status = NodeStatus(state=NodeState.READY, addr=addr or node.status.addr)
             new = msgspec.structs.replace(node, description=description, status=status)
+            if node.clone_addr == addr != node.status.addr:  # the first host is gone, and its clone takes over
+                new = msgspec.structs.replace(new, clone_addr="")
             if new != node:
                 batch.put(new)
 
@@ -311,6 +346,9 @@ class Dispatcher:
                 await self._set_state(node_id, NodeState.DOWN, "heartbeat failure", "")
                 self._liveness.forget(node_id)
                 self._sessions.end(node_id, errors.NotFound("invalid session: heartbeats were missed"))
+            for node in self._store.view().all(Node):
+                if node.clone_addr and self._clones.gone(node.id, now):
+                    await self._record_clone(node.id, "")
             await asyncio.sleep(CHECK_S)
 
     async def _watch_removals(self) -> None:

@@ -11,9 +11,18 @@ from manager.dispatcher.signals import Signal
 class Session:
     """A node's session with this dispatcher. Its streams end with the session."""
 
-    def __init__(self, node_id: str) -> None:
+    def __init__(self, node_id: str, addr: str = "", previous: str = "", displaced: str = "") -> None:
         self.node_id = node_id
         self.id = swarm_id()
+        self.addr = addr
+        self.previous = previous
+        """The id of the caller's session before this one."""
+        self.displaced = displaced
+        """The id of the session that was still connected when this one began."""
+        self.connected = True
+        """False once the session's stream has ended."""
+        self.clone_addr = ""
+        """Another host that has asked for this node's session since the last heartbeat."""
         self.ended: errors.ShoalError | None = None
         self.clock_ahead_s: float | None = None
         """The lead of the node's clock over ours, less its last heartbeat's time on the way. None: unknown."""
@@ -48,11 +57,17 @@ class Sessions:
     def __init__(self) -> None:
         self._by_node: dict[str, Session] = {}
 
-    def open(self, node_id: str) -> Session:
+    def open(self, node_id: str, addr: str = "", previous: str = "") -> Session:
         """A new session; an older session of the same node ends."""
+        displaced = self.connected(node_id)
         self.end(node_id, errors.NotFound("invalid session: the node has opened a newer one"))
-        session = self._by_node[node_id] = Session(node_id)
+        session = self._by_node[node_id] = Session(node_id, addr, previous, displaced.id if displaced else "")
         return session
+
+    def connected(self, node_id: str) -> Session | None:
+        """The node's session, if its stream is open."""
+        session = self._by_node.get(node_id)
+        return session if session is not None and session.connected else None
 
     def require(self, node_id: str, session_id: str) -> Session:
         """The node's present session. Raises NotFound for any other id: the node must register anew."""

@@ -62,11 +62,7 @@ class Following:
         if isinstance(message, Append):
             self._append(message)
         elif isinstance(message, Heartbeat):
-            # Only up to the leader's proof that this log equals its own (it sends min(match, commit)).
-            self._raft.log.commit_to(message.commit)
-            self._raft.send(
-                HeartbeatReply(to=message.sender, sender=self._raft.id, term=self._raft.term, read=message.read)
-            )
+            self._heartbeat(message)
         elif isinstance(message, InstallSnapshot):
             self._install(message)
         elif isinstance(message, TimeoutNow):
@@ -74,6 +70,16 @@ class Following:
                 self._raft.campaign(pre=False, transfer=True)
         elif isinstance(message, ReadIndexReply):
             self._raft.read_ready(message.context, message.index)
+
+    def _heartbeat(self, message: Heartbeat) -> None:
+        """The leader sends min(match, commit): this member has acknowledged that entry in this term."""
+        raft = self._raft
+        differs = message.commit_term and raft.log.term(message.commit) not in (None, message.commit_term)
+        if message.commit > raft.log.last or differs:
+            raft.rolled_back = True
+            return
+        raft.log.commit_to(message.commit)
+        raft.send(HeartbeatReply(to=message.sender, sender=raft.id, term=raft.term, read=message.read))
 
     def _append(self, message: Append) -> None:
         log = self._raft.log

@@ -70,8 +70,7 @@ class Leadership:
     def tick(self) -> None:
         limits = self._raft.limits
         for peer, progress in self.progress.items():
-            progress.silent += 1
-            progress.snapshot_age += 1
+            progress.tick()
             if progress.flow is Flow.SNAPSHOT and progress.snapshot_age > limits.snapshot_tick:
                 self.report_snapshot(peer, delivered=False)
         self._quorum_age += 1
@@ -91,8 +90,8 @@ class Leadership:
             self._send_heartbeats()
 
     def active(self) -> set[int]:
-        """Members heard within an election timeout, and this member."""
-        heard = {peer for peer, progress in self.progress.items() if progress.silent <= self._raft.limits.election_tick}
+        """Members that were heard within an election timeout and can follow, and this member."""
+        heard = {peer for peer, progress in self.progress.items() if progress.follows(self._raft.limits.election_tick)}
         return heard | {self._raft.id}
 
     def step(self, message: Message) -> None:
@@ -107,7 +106,7 @@ class Leadership:
                 self._accepted(message, progress)
         elif isinstance(message, HeartbeatReply):
             progress.heard(self._raft.limits.inflight_max)
-            if progress.match < self._raft.log.last:
+            if progress.needs_append(self._raft.log.last):
                 self._send_append(message.sender, even_empty=True)
             self._reads.acknowledged(message.sender, message.read)
             self._answer_reads()
@@ -293,7 +292,16 @@ class Leadership:
         raft = self._raft
         for peer, progress in self.progress.items():
             commit = min(progress.match, raft.log.commit)
-            raft.send(Heartbeat(to=peer, sender=raft.id, term=raft.term, commit=commit, read=self._reads.round))
+            raft.send(
+                Heartbeat(
+                    to=peer,
+                    sender=raft.id,
+                    term=raft.term,
+                    commit=commit,
+                    read=self._reads.round,
+                    commit_term=raft.log.term(commit) or 0,
+                )
+            )
 
     # Handing over
 

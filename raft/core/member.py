@@ -41,6 +41,9 @@ class Member(ABC):
         self.vote = stored.hard_state.vote
         self.log = RaftLog(stored)
         self.removed = False
+        self.rolled_back = False
+        """The log lacks an entry that this member has acknowledged. It may have forgotten a vote too, so it takes no
+        further part under this id."""
 
     @property
     def membership(self) -> Membership:

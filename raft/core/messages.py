@@ -98,6 +98,8 @@ class Heartbeat(_Message, frozen=True, kw_only=True, tag="heartbeat"):
     commit: int
     read: int = 0
     """The leader's read round: echoed, so a majority proves the leadership (thesis §6.4)."""
+    commit_term: int = 0
+    """The term of the entry at `commit`, which the receiver has acknowledged; 0 if unknown."""
 
 
 class HeartbeatReply(_Message, frozen=True, kw_only=True, tag="heartbeat_reply"):

@@ -24,10 +24,27 @@ class Progress:
         self.flow = Flow.PROBE
         self.silent = 0
         """Ticks since the peer was last heard."""
+        self.denying: int | None = None
+        """Ticks since the peer rejected an entry that it had acknowledged; None once it accepts one again. A delayed
+        response does that for a moment, a peer whose disk was rolled back for ever."""
         self.pending_snapshot = 0
         self.snapshot_age = 0
         self._probe_sent = False
         self._inflight: deque[int] = deque()
+
+    def tick(self) -> None:
+        self.silent += 1
+        self.snapshot_age += 1
+        if self.denying is not None:
+            self.denying += 1
+
+    def follows(self, election_tick: int) -> bool:
+        """Whether the peer answers, and can take entries."""
+        return self.silent <= election_tick and (self.denying or 0) <= 2 * election_tick
+
+    def needs_append(self, last_index: int) -> bool:
+        """Whether the peer lacks entries, or has to confirm that it still has those it acknowledged."""
+        return self.match < last_index or self.flow is Flow.PROBE or self.denying is not None
 
     def may_send(self, inflight_max: int) -> bool:
         if self.flow is Flow.PROBE:
@@ -58,6 +75,8 @@ class Progress:
         self._probe_sent = False
         while self._inflight and self._inflight[0] <= index:
             self._inflight.popleft()
+        if index >= self.match:
+            self.denying = None
         news = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
@@ -68,6 +87,8 @@ class Progress:
 
     def rejected(self, index: int, may_match: int) -> bool:
         """The peer has no match at `index`; try after `may_match`. False for an old answer."""
+        if 0 < index <= self.match and self.denying is None:
+            self.denying = 0
         if self.flow is Flow.SNAPSHOT or index <= self.match:
             return False
         if self.flow is Flow.PROBE and index != self.next - 1:

@@ -79,6 +79,8 @@ class Raft(Member):
 
     def tick(self) -> None:
         """A unit of time has passed."""
+        if self.rolled_back:
+            return
         self.role.tick()
         self.former.tick()
         self.claims.tick()
@@ -131,7 +133,7 @@ class Raft(Member):
 
     def step(self, message: Message) -> None:
         """Take a message of another member."""
-        if message.to != self.id or not self._from_own_group(message):
+        if message.to != self.id or self.rolled_back or not self._from_own_group(message):
             return
         if message.term > self.term:
             if not self._newer_term(message):

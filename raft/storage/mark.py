@@ -2,14 +2,15 @@
 
 Such a member has forgotten acknowledged votes and entries, and must not count as the same member again. The mark is
 written after each transaction and is not synced, so it costs a system call. After a power loss the mark may lag behind
-the log, never lead: a smaller step back is not noticed, nor is a mark that went back with its log.
+the log, never lead: a smaller step back is not noticed, nor is a mark that went back with its log. The leader
+reveals that (raft/core/follower.py).
 """
 
 from __future__ import annotations
 
 import os
 import struct
-from contextlib import suppress
+from contextlib import closing, suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import NamedTuple
@@ -59,6 +60,12 @@ class MarkFile:
         if self._file is not None:
             os.close(self._file)
             self._file = None
+
+
+def mark_as_rolled_back(log: Path) -> None:
+    """Make the log count as older than it was, also after a restart: the mark names no member."""
+    with closing(MarkFile(log)) as file:
+        file.write(Mark(raft_id=0, writes=0, term=0, commit=0))
 
 
 def _sum(fields: bytes) -> bytes:

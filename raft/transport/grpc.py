@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from hashlib import blake2b
 from typing import Any
@@ -22,6 +23,7 @@ from raft.core.messages import InstallSnapshot, Message
 from raft.transport.contract import TransportEvents
 from raft.transport.link import ChannelFactory, Link
 from raft.transport.methods import MESSAGES, SNAPSHOT, SNAPSHOT_BYTES_MAX, Ack, Envelope, SnapshotChunk
+from raft.transport.presence import Presence
 
 log = logging.getLogger(__name__)
 MANAGERS = frozenset({"swarm-manager"})
@@ -54,6 +56,7 @@ class GrpcTransport:
         self._hints: dict[int, str] = {}
         """Addresses from callers, missing in the membership. A joiner needs them to answer its leader. And a moved
         member is answered at its new address, even without a leader to write the address down."""
+        self._presence = Presence()
         self._links: dict[int, Link] = {}
         self._retired: set[Link] = set()
         self._retiring: TaskOwner | None = None
@@ -127,12 +130,20 @@ class GrpcTransport:
         if not self._allow(peer, message.sender):
             raise Forbidden(f"node {peer.node_id} is not raft member {message.sender:x}")
         if addr:
+            if not self._presence.admit(message.sender, addr, self._peers.get(message.sender), time.monotonic()):
+                raise Forbidden(f"raft member {message.sender:x} still answers at {self._peers[message.sender]}")
             self.learn(message.sender, addr)
         return self._events
 
+    def answers_elsewhere(self, peer: int, addr: str) -> bool:
+        """Whether a member that is said to be at `addr` is alive at another, its recorded address."""
+        if peer == self._raft_id:
+            return addr != self._own_addr
+        return self._presence.answers_elsewhere(peer, addr, self._peers.get(peer), time.monotonic())
+
     def learn(self, peer: int, addr: str) -> None:
         """A member tells its address; the caller has checked its right to speak for this id."""
-        if addr == self.address(peer):
+        if addr == self.address(peer) or self.answers_elsewhere(peer, addr):
             return
         if addr == self._peers.get(peer):
             del self._hints[peer]

@@ -1,13 +1,15 @@
-"""A second swarm, or a second node, with the same identity: the healthy swarm and its containers go on."""
+"""A second swarm or node with the same identity, or a node's earlier self: the swarm and its containers go on."""
 
 from __future__ import annotations
 
 import json
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from lab import swarm
+from lab.hosts import host_lib
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
 from lab.wait import until
@@ -21,8 +23,8 @@ DATA_ROOT = "/var/lib/shoal"
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    with running(f"{RUN}-split", managers=3, workers=1) as found:
-        swarm.form(found)
+    with running(f"{RUN}-split", managers=3, workers=2) as found:
+        swarm.form(found, members=["m1", "m2", "m3", "w1"])  # w2 is a spare host
         until_settled(found, 4)
         yield found
 
@@ -78,3 +80,52 @@ def test_a_backup_restored_beside_the_majority_leaves_it_alone(lab: Lab) -> None
     assert lab.run("m3", SHOALD, "restore", "--force", *files).returncode == 0
     lab.start("m3")
     assert_majority_survives(lab, before)
+
+
+def copy_swarm_directory(lab: Lab, source: str, target: str, name: str = "shoal/swarm") -> None:
+    lab.stop(source)
+    paths = (host_lib(lab.name, source) / "shoal/swarm", host_lib(lab.name, target) / name)
+    subprocess.run(["cp", "-a", *paths], check=True)
+    lab.start(source)
+    until_settled(lab, 4)
+
+
+def test_a_manager_restored_from_a_disk_snapshot_counts_for_the_quorum_again(lab: Lab) -> None:
+    assert leader(lab, "m1") == "m1"
+    copy_swarm_directory(lab, "m3", "m3", "snapshot")
+    for number in range(10):
+        assert label(cli(lab, "m3"), str(number))
+    lab.power_off("m3")
+    lib = host_lib(lab.name, "m3")
+    (lib / "shoal/swarm").rename(lib / "newer")
+    (lib / "snapshot").rename(lib / "shoal/swarm")
+    lab.start("m3")
+    until(lambda: "was rolled back" in doctor(lab, "m1"), timeout_s=40, what="the leader to report the rollback")
+    until(lambda: label(cli(lab, "m3"), "back"), timeout_s=40, what="m3 to follow")
+    assert "was set aside" in doctor(lab, "m3")
+    lab.stop("m2")
+    assert label(cli(lab, "m3"), "two of three")
+
+
+@pytest.mark.parametrize("original", ["w1", "m1", "m3"])
+def test_a_clone_is_reported_and_takes_nothing_from_the_original(lab: Lab, original: str) -> None:
+    before = run_everywhere(lab, "m1", "m2", "m3", "w1")
+    lab.stop("w2")
+    copy_swarm_directory(lab, original, "w2")
+    assert label(cli(lab), "after the copy")
+    until(lambda: "clocks" in lab.run(original, SHOALD, "doctor").stdout, timeout_s=30, what="the original's session")
+    lab.start("w2")
+    hosts = f"the hosts at {lab.host(original).address} and {lab.host('w2').address}"
+    until(lambda: hosts in doctor(lab, "m2"), timeout_s=40, what="the clone to be reported")
+    assert "runs as this node" in doctor(lab, "w2")
+    first = leader(lab, "m2")
+    assert first is not None
+    lab.stop(first)
+    lab.start(first)
+    until_settled(lab, 4)
+    assert hosts in doctor(lab, "m2")
+    assert containers(lab, "w2") == {"w2": []}
+    cli(lab, "w2").ok("swarm", "leave", "--force")
+    until_settled(lab, 4)
+    assert containers(lab, *before) == before
+    assert not any("manager moved" in lab.log(host).read_text() for host in before)

@@ -15,6 +15,7 @@ from raft.core.limits import Limits
 from raft.core.membership import Change
 from raft.core.messages import Entry, EntryKind, HardState, InstallSnapshot, Message, Ready, Snapshot, Stored
 from raft.core.raft import Raft
+from raft.transport.presence import Presence
 from tests.simulation.checks import Checker
 from tests.simulation.world import World
 
@@ -70,6 +71,12 @@ class Member:
         self.gathering = world.rng.choice([0.0, 0.5])
         """How often new entries stay back for others to go with them."""
         self.contexts = itertools.count(raft_id * 10**9)
+        self.addr = f"addr-{raft_id}"
+        self.peers = checker.members
+        self.routes: dict[int, Member] = {}
+        """Hosts that answer for an id in place of the group's member."""
+        self.presence: Presence | None = None
+        """While a clone runs: callers' addresses are checked and learned, as in raft/transport/grpc.py."""
         checker.members[raft_id] = self
         self.start()
 
@@ -104,10 +111,15 @@ class Member:
             self.pump()
             self.world.later(self.period_ms, lambda: self._tick(life))
 
-    def receive(self, message: Message) -> None:
-        if self.up:
-            self.core.step(message)
-            self.pump()
+    def receive(self, message: Message, caller: Member) -> None:
+        if not self.up:
+            return
+        if self.presence is not None:
+            if not self.presence.admit(caller.id, caller.addr, self.peers[caller.id].addr, self.world.now / 1000):
+                return
+            self.routes[caller.id] = caller
+        self.core.step(message)
+        self.pump()
 
     def propose(self, data: bytes) -> None:
         try:
@@ -205,10 +217,10 @@ class Member:
     def _send(self, messages: list[Message]) -> None:
         for message in messages:
             self.checker.sent(self, message)
-            target = self.checker.members.get(message.to)
+            target = self.routes.get(message.to) or self.peers.get(message.to)
             if target is None:
                 continue
-            carried = self.world.carry(self.id, message.to, partial(target.receive, message))
+            carried = self.world.carry(self.id, message.to, partial(target.receive, message, self))
             if isinstance(message, InstallSnapshot) and self.world.rng.random() < 0.8:
                 report = partial(self._report_snapshot, self.life, message.to, carried)
                 self.world.later(self.world.rng.uniform(1, 300), report)

@@ -1,4 +1,7 @@
-"""One seed: grow a group, torment it for a while with everything the seed drew, then heal it and demand progress."""
+"""One seed: grow a group, torment it for a while with everything the seed drew, then heal it and demand progress.
+
+A group that is large enough then suffers one of the incidents, and must recover again.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from raft.core.limits import Limits
 from raft.core.membership import AddLearner, Promote, Remove, UpdateAddr
 from raft.core.messages import Stored, first_member
 from tests.simulation.checks import Checker, Violation
+from tests.simulation.incidents import INCIDENTS, Incident
 from tests.simulation.member import Member
 from tests.simulation.world import CALM, Faults, World
 
@@ -26,6 +30,8 @@ class Outcome:
     members: int
     recovery_ms: float
     """Virtual time from the end of the faults until a leader had committed an entry of its term."""
+    incident: str
+    """Empty if the group was too small for one."""
 
 
 class Scenario:
@@ -61,6 +67,7 @@ class Scenario:
         self._every(100, self._torment, start + STORM_MS)
         self.world.run_until(start + STORM_MS)
         recovery_ms = self._heal()
+        incident = self._incident()
         return Outcome(
             self.seed,
             self.world.steps,
@@ -68,7 +75,17 @@ class Scenario:
             max(self.checker.committed),
             len(self.members),
             recovery_ms,
+            incident,
         )
+
+    def _incident(self) -> str:
+        leader = self.leader()
+        if leader is None or len(leader.core.membership.voters) < 3:
+            return ""
+        name = list(INCIDENTS)[self.seed % len(INCIDENTS)]
+        INCIDENTS[name](Incident(self))
+        self._heal()
+        return name
 
     def _every(self, period_ms: float, action: Callable[[], None], until_ms: float) -> None:
         def again() -> None:
@@ -88,7 +105,7 @@ class Scenario:
         self._new_member(first_member(1, "addr-1"))
         deadline = 120_000.0
         while True:
-            leader = self._leader()
+            leader = self.leader()
             voters = leader.core.membership.voters if leader else {}
             if leader and len(voters) >= size:
                 return
@@ -97,17 +114,17 @@ class Scenario:
                 if learners:
                     leader.change(Promote(raft_id=learners[0]))
                 else:
-                    self._add(leader)
+                    self.add(leader)
             self.world.run_until(self.world.now + 200)
             if self.world.now > deadline:
                 raise Violation("the group did not grow")
 
-    def _add(self, leader: Member) -> None:
+    def add(self, leader: Member) -> None:
         raft_id = self.next_id
         if leader.change(AddLearner(raft_id=raft_id, addr=f"addr-{raft_id}")):
             self._new_member(Stored())
 
-    def _leader(self) -> Member | None:
+    def leader(self) -> Member | None:
         """The leader of the highest term, as an outsider would find it."""
         leaders = [member for member in self.members.values() if member.up and member.core.leading]
         return max(leaders, key=lambda member: member.core.term, default=None)
@@ -152,7 +169,7 @@ class Scenario:
 
     def _hunt(self) -> None:
         """Strike at the leader while it has work under way."""
-        leader = self._leader()
+        leader = self.leader()
         if leader is None:
             return
         if self.rng.random() < 0.5:
@@ -185,7 +202,7 @@ class Scenario:
         choice = self.rng.random()
         anyone = self.rng.choice(sorted(membership.all()))
         if choice < 0.3 and len(membership.all()) < 7:
-            self._add(leader)
+            self.add(leader)
         elif choice < 0.7 and membership.learners:
             leader.change(Promote(raft_id=self.rng.choice(sorted(membership.learners))))
         elif choice < 0.9:
@@ -204,7 +221,7 @@ class Scenario:
         self.world.run_until(start + 10)
 
         def settled() -> bool:
-            leader = self._leader()
+            leader = self.leader()
             return leader is not None and leader.core.log.commit >= leader.core.leading.start  # type: ignore[union-attr]
 
         if not self.world.run_until(start + CALM_MS, done=settled):
@@ -217,7 +234,7 @@ class Scenario:
             # The leader may have had its own removal in the log, with our entry behind it: ask its successor.
             if self.world.now > deadline:
                 raise Violation(f"no new entry was applied everywhere: {self._describe()}")
-        leader = self._leader()
+        leader = self.leader()
         assert leader is not None
         group = [self.members[raft_id] for raft_id in leader.core.membership.all()]
         for member in group:
@@ -229,7 +246,7 @@ class Scenario:
 
     def _agree_once(self) -> bool:
         """Propose at the leader; was it applied by its whole group within ten seconds?"""
-        leader = self._leader()
+        leader = self.leader()
         if leader is None:
             self.world.run_until(self.world.now + 500)
             return False

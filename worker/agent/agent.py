@@ -23,7 +23,7 @@ from base.clock import Clock
 from base.logs import add_context
 from worker.agent.clocks import ClockSeen
 from worker.agent.limits import ASK_PAUSE_S, ASK_S, DESCRIBE_S
-from worker.agent.managers import Search, dismissed, leader_hint
+from worker.agent.managers import Search, dismissed, identity_holder, leader_hint
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
@@ -83,6 +83,8 @@ class Agent:
         self._restart = asyncio.Event()
         self.trouble = ""
         """Why the last session ended, or did not begin; empty while one lives."""
+        self.identity_holder = ""
+        """The address of another host that runs as this node, if a dispatcher has said so since the last session."""
 
     @property
     def managers(self) -> list[ManagerPeer]:
@@ -145,7 +147,8 @@ class Agent:
             await self._storage.close()
 
     async def _stay_connected(self) -> None:
-        search, previous, logged = Search(self._seeds, self._rng), "", ""
+        search, previous = Search(self._seeds, self._rng), ""
+        logged: dict[str, str] = {}
         loop = asyncio.get_running_loop()
         while True:
             error, session_id = None, ""
@@ -153,12 +156,13 @@ class Agent:
                 error, session_id = await self._converse(addr, previous)
             search.ended(error, loop.time(), had_session=bool(session_id))
             if session_id:
-                previous, logged = session_id, ""
+                previous, logged = session_id, {}
             if error is not None:
                 if dismissed(error):
                     await self._tasks.retire_all()
-                _log_end(addr, error, again=error.message == logged)
-                logged = self.trouble = error.message
+                _log_end(addr, error, again=logged.get(addr) == error.message)
+                logged[addr] = self.trouble = error.message
+                self.identity_holder = identity_holder(error) or self.identity_holder
             if pause_s := search.pause_s():
                 await asyncio.sleep(pause_s)
 
@@ -199,7 +203,7 @@ class Agent:
             await asyncio.sleep(DESCRIBE_S)
 
     def _heard(self, message: SessionMessage) -> None:
-        self.trouble = ""
+        self.trouble = self.identity_holder = ""
         self._visited.heard(message.visits)
         if message.managers and message.managers != self._peers:
             self._peers = message.managers
@@ -214,7 +218,7 @@ class Agent:
 
 
 def _log_end(addr: str, error: ShoalError, *, again: bool) -> None:
-    """Each new reason is logged once at INFO: a node that is cut off for hours should not fill the log."""
+    """Each new reason of a manager is logged once at INFO: a node that is cut off for hours should not fill the log."""
     level = logging.DEBUG if again else logging.INFO
     log.log(level, "session ended manager=%s leader=%s error=%s", addr, leader_hint(error.message) or "?", error)
 

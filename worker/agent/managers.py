@@ -19,6 +19,7 @@ from worker.agent.limits import (
 )
 
 _LEADER = re.compile(r"leader\b[^\n]*?(\[[0-9a-fA-F:]+\]:\d{1,5}|[A-Za-z0-9][A-Za-z0-9.-]*:\d{1,5})")
+_HOLDER = re.compile(r"another host, at (\S+), runs as node ")
 
 
 class Search:
@@ -75,6 +76,12 @@ def leader_hint(message: str) -> str:
 def dismissed(error: ShoalError) -> bool:
     """Whether this node was removed from the swarm, by a manager's word. The node's tasks run elsewhere, or nowhere."""
     return isinstance(error, Forbidden) and error.message.endswith(" was removed from the swarm")
+
+
+def identity_holder(error: ShoalError) -> str:
+    """The address of another host that has this node's session, from a dispatcher's refusal; empty for other errors."""
+    match = _HOLDER.match(error.message)
+    return match.group(1) if match else ""
 
 
 def choose(

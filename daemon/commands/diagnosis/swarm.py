@@ -17,7 +17,7 @@ SLOW_S = 0.5
 BEHIND = 1000
 """Entries of the log."""
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
-LATER = frozenset({"disk", "certificates"})
+LATER = frozenset({"disk", "certificates", "raft"})
 """Troubles that harm nobody yet."""
 
 
@@ -61,7 +61,8 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
             yield fault("swarm", "this manager is locked since it was started", "docker swarm unlock")
             return
         case "active":
-            pass
+            if swarm.error:
+                yield fault("swarm", swarm.error, "")
         case state:
             yield fault(
                 "swarm",
@@ -103,7 +104,7 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
             yield fault(
                 "managers",
                 f"{name} takes connections, and does not answer the one that leads",
-                "kill -USR1 has its shoald write what it waits for; then start it anew",
+                "docker info there may say why. kill -USR1 has its shoald write what it waits for; then restart it",
             )
         elif each.took_s > SLOW_S and not busy:
             yield warning(

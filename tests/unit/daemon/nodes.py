@@ -7,12 +7,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from api.types.cluster import SwarmJoin
 from api.types.levels import LEVEL
 from api.types.objects import NodeDescription
 from base.clock import SystemClock
 from daemon.config import Config
 from daemon.swarm.membership import Membership
 from tests.unit.exec.engine import FakeEngine
+from tests.unit.manager.swarm import Swarm, free_addr
 
 
 class Node:
@@ -28,11 +30,11 @@ class Node:
         self.removed += 1
 
     @asynccontextmanager
-    async def up(self) -> AsyncIterator[Membership]:
+    async def up(self, advertise_addr: str = "") -> AsyncIterator[Membership]:
         """As `daemon.swarm.Swarm` does."""
         description = NodeDescription(hostname="host1", level=LEVEL)
         membership = Membership(
-            Config(data_root=self.root),
+            Config(data_root=self.root, swarm_default_advertise_addr=advertise_addr),
             self.engine,
             self._remove_tasks,
             lambda: description,
@@ -51,3 +53,11 @@ async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
         while not condition():
             await asyncio.sleep(0.02)
+
+
+async def join_as_manager(membership: Membership, swarm: Swarm) -> str:
+    token, addr = str((await swarm.first.control().get_cluster()).join_tokens.manager), free_addr()
+    await membership.join(
+        SwarmJoin(join_token=token, remote_addrs=[swarm.first.addr], listen_addr=addr, advertise_addr=addr)
+    )
+    return addr

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, Unauthorized, Unavailable
-from api.types.cluster import SwarmInit, SwarmJoin
+from api.types.cluster import SwarmInit
 from api.types.dispatch import ManagerPeer, SessionMessage
 from base.clock import NS
 from ca.tls import channel
@@ -18,12 +18,11 @@ from ca.vault import FILE as LOCK_FILE
 from ca.vault import Vault, new_unlock_key
 from daemon.commands.backup import restore, take
 from daemon.swarm import splitbrain
-from daemon.swarm.membership import Membership
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
 from manager import archive, raftkeys
 from manager.logfiles import logs_set_aside
 from manager.recovery import check_log
-from tests.unit.daemon.nodes import Node, until
+from tests.unit.daemon.nodes import Node, join_as_manager, until
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 
 SECRET = b"correct horse battery"
@@ -32,14 +31,6 @@ SECRET = b"correct horse battery"
 @pytest.fixture(autouse=True)
 def short_second_probe(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(splitbrain, "STEP_DOWN_S", 0.1)
-
-
-async def join_as_manager(membership: Membership, swarm: Swarm) -> str:
-    token, addr = str((await swarm.first.control().get_cluster()).join_tokens.manager), free_addr()
-    await membership.join(
-        SwarmJoin(join_token=token, remote_addrs=[swarm.first.addr], listen_addr=addr, advertise_addr=addr)
-    )
-    return addr
 
 
 def open_log(aside: Path, scratch: Path, unlock_key: str = "") -> int:
