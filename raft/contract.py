@@ -30,6 +30,11 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     limits: Limits = Limits()
     snapshot_interval: int = 10_000
     """Entries between two snapshots."""
+    snapshot_bytes: int = 64 * 1024 * 1024
+    """Bytes of entries between two snapshots; the last snapshot's size if that is more, so that a large state is not
+    written again and again."""
+    bytes_for_slow_followers: int = 16 * 1024 * 1024
+    """Limit for the entries that are kept before a snapshot."""
     log_entries_for_slow_followers: int = 500
     """Entries kept before a snapshot: a slightly slow follower then needs no snapshot."""
     keep_old_snapshots: int = 0

@@ -81,6 +81,8 @@ class RaftNode:
         self._core = Raft(raft_id=raft_id, limits=self._config.limits, rng=rng, stored=Stored())
         self._writer = Pool(f"raft-{raft_id:x}", 1)
         self._applied = 0
+        self._applied_bytes = 0
+        """Since the last snapshot."""
         self.figures = Figures()
         self._proposals: dict[int, _Proposal] = {}
         self._reads = ReadPoints(self._ask_read_point, self._config.tick_s, rng)
@@ -223,7 +225,7 @@ class RaftNode:
             await asyncio.sleep(0)  # the links send now: the leader need not wait for this member's application
         if ready.snapshot is not None:
             self._machine.restore(ready.snapshot.index, ready.snapshot.data)
-            self._applied = ready.snapshot.index
+            self._applied, self._applied_bytes = ready.snapshot.index, 0
         for entry in ready.committed:
             self._apply(entry)
         for read in ready.reads:
@@ -233,8 +235,15 @@ class RaftNode:
             self._applied_changed = asyncio.Event()
         self._core.advance()
         self._note_leadership()
-        if self._applied - self._core.log.snapshot.index >= self._config.snapshot_interval:
+        if self._snapshot_due():
             await self._take_snapshot()
+
+    def _snapshot_due(self) -> bool:
+        last, config = self._core.log.snapshot, self._config
+        if self._applied <= last.index:
+            return False  # a leader's snapshot has arrived, and is not applied yet
+        too_large = self._applied_bytes >= max(config.snapshot_bytes, len(last.data))
+        return too_large or self._applied - last.index >= config.snapshot_interval
 
     def _save(self, ready: Ready) -> None:
         """In the writer's thread."""
@@ -248,6 +257,7 @@ class RaftNode:
         assert entry.index == self._applied + 1, f"entry {entry.index} after {self._applied}"
         result = self._machine.apply(entry.index, entry.data) if entry.kind is EntryKind.DATA else None
         self._applied = entry.index
+        self._applied_bytes += len(entry.data)
         proposal = self._proposals.pop(entry.index, None)
         if proposal is None:
             return
@@ -261,7 +271,11 @@ class RaftNode:
             fail(proposal.waiter, LeadershipLost())
 
     async def _take_snapshot(self) -> None:
-        core, keep = self._core, self._config.log_entries_for_slow_followers
+        core, config = self._core, self._config
+        keep = core.log.entries_within(
+            self._applied, config.log_entries_for_slow_followers, config.bytes_for_slow_followers
+        )
+        self._applied_bytes = 0
         term = core.log.term(self._applied)
         assert term is not None
         with self.figures.snapshots.timed():

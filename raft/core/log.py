@@ -151,6 +151,16 @@ class RaftLog:
         del self._entries[: base - self._base]
         self._base, self._base_term = base, base_term
 
+    def entries_within(self, index: int, count_max: int, bytes_max: int) -> int:
+        """How many of the entries that end at `index` fit both limits."""
+        end, size = index - self._base, 0
+        entries = self._entries[max(end - count_max, 0) : end]
+        for count, entry in enumerate(reversed(entries)):
+            size += len(entry.data)
+            if size > bytes_max:
+                return count
+        return len(entries)
+
     def base_for(self, snapshot_index: int, keep: int) -> tuple[int, int]:
         """Index and term of the base after `compact`: storage records them with the snapshot."""
         base = max(self._base, snapshot_index - keep)

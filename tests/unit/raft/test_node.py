@@ -15,6 +15,7 @@ import pytest
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rpc.client import CHANNEL_OPTIONS
+from raft.contract import RaftConfig
 from raft.core.messages import Append, Entry, EntryKind, Heartbeat, Message
 from raft.errors import NotLeader
 from raft.storage.sqlite import SqliteStorage
@@ -310,3 +311,16 @@ async def test_a_leader_whose_disk_hangs_lets_another_lead(group: Group) -> None
         await proposal
     await group.agree("b", "1")
     await group.agree("a", "1")
+
+
+async def test_large_entries_are_compacted_by_their_bytes(group: Group) -> None:
+    await group.grow(1)
+    (host,) = group.hosts
+    host.node.configure(RaftConfig(snapshot_bytes=100_000, bytes_for_slow_followers=25_000))
+    for number in range(40):
+        await group.propose(b"key=%010000d" % number)
+    await host.stop()
+    with contextlib.closing(SqliteStorage(host.path)) as storage:
+        assert sum(len(entry.data) for entry in storage.load().entries) < 130_000
+    await host.start()
+    await group.agree("key", f"{39:010000d}")
