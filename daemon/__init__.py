@@ -8,3 +8,5 @@ VERSION = "0.2.0"
 # gRPC has handlers for forks, which may crash a new process before it runs its program. No process here goes on with
 # gRPC after a fork. The library reads this when it is first used.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
+# gRPC would log every failed TLS handshake, ten a second on a host with a wrong clock. Our errors carry the reason.
+os.environ.setdefault("GRPC_VERBOSITY", "ERROR")

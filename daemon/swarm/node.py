@@ -31,6 +31,7 @@ from ca.tls import channel
 from ca.vault import Vault
 from daemon.swarm.addresses import interface_addresses, way_home
 from daemon.swarm.autolock import Autolock
+from daemon.swarm.clockcheck import clock_fault
 from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
@@ -178,7 +179,9 @@ class SwarmMember:
     def fault(self) -> str:
         """What keeps a running member from its work, for `docker info`; empty if nothing does."""
         other = self._original or self.agent.identity_holder
-        return CLONED.format(other) if other else self.error
+        if other:
+            return CLONED.format(other)
+        return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.trouble)
 
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
@@ -237,7 +240,7 @@ class SwarmMember:
     @property
     def trouble(self) -> str:
         """The present fault; empty without a fault."""
-        return self.error or (f"Last error: {self.agent.trouble}" if self.agent.trouble else "")
+        return self.fault or (f"Last error: {self.agent.trouble}" if self.agent.trouble else "")
 
     async def stop(self) -> None:
         """End agent and manager; containers run on."""
