@@ -12,12 +12,15 @@ from typing import Final
 import msgspec
 from cryptography import x509
 
+from api.types.mountsharing import start_first_warning
 from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.picture import Trouble
 from api.types.use import NodeUse
 from base.clock import NS
 from manager import phases
 from manager.controlapi.waiting import span, waiting
+from manager.labels import VOLUMES
+from manager.localvolumes import moves, services_with_data
 from manager.orchestrator.progress import progress
 from manager.order import WAITING
 from manager.store.view import View
@@ -108,7 +111,7 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
                 "nodes",
                 f"Node {_name(node)} is {node.status.state.value}",
                 node.status.message,
-                f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}",
+                _hint_for_lost(view, node),
             )
     ready = [node for node in nodes if node.status.state is NodeState.READY]
     for node in ready:
@@ -127,8 +130,7 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
                 "nodes",
                 f"Node {_name(node)} comes and goes: lost {len(losses)} times in {span(now - losses[0])}",
                 "",
-                "look at its network and at its load; docker node update --availability drain "
-                f"{_name(node)} moves its tasks",
+                _hint_for_unsteady(view, node),
             )
         use = sight.uses.get(node.id)
         if use is not None and use.tight:
@@ -141,6 +143,21 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
             )
         yield from _certificate(node, now)
         yield from _identity(node, now)
+
+
+def _hint_for_lost(view: View, node: Node) -> str:
+    if services := services_with_data(view.tasks_on_node(node.id)):
+        return f"start its shoald: it has the local volumes of {', '.join(services)}, which are empty on other nodes"
+    return f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}"
+
+
+def _hint_for_unsteady(view: View, node: Node) -> str:
+    if services := services_with_data(view.tasks_on_node(node.id)):
+        return (
+            f"look at its network and at its load. It has the local volumes of {', '.join(services)}: "
+            f"the service label {VOLUMES}=stay keeps their tasks with the data"
+        )
+    return f"look at its network and at its load; docker node update --availability drain {_name(node)} moves its tasks"
 
 
 def _identity(node: Node, now: int) -> Iterator[Trouble]:
@@ -199,7 +216,7 @@ def _name(node: Node) -> str:
 
 
 def of_service(view: View, service: Service, now: int) -> Iterator[Trouble]:
-    """A paused update, and tasks that fail or wait."""
+    """A paused update, tasks that fail or wait, and local volumes at risk."""
     name, tasks = service.spec.name, view.tasks_of_service(service.id)
 
     def trouble(about: str, what: str, why: str, cure: str) -> Trouble:
@@ -231,6 +248,23 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Trouble]:
             dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.cure for x in late if x.cure])
         )
         yield trouble("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(cures))
+    for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
+        old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
+        yield trouble(
+            "volumes",
+            f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
+            f"the data of {', '.join(move.volumes)} stayed on {old}",
+            f"if it needs that data, copy it or run the task on {old} again (a constraint does that). Then "
+            f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
+        )
+    if warning := start_first_warning(service.spec):
+        why, _, cure = warning.partition(". ")
+        yield trouble("volumes", f"{name} can run two tasks on one local volume", why, cure.removesuffix("."))
+
+
+def _name_of(view: View, node_id: str) -> str:
+    node = view.get(Node, node_id)
+    return _name(node) if node is not None else node_id
 
 
 def with_reason(view: View, task: Task, now: int) -> Task:
@@ -252,6 +286,8 @@ def is_sound(view: View, service: Service) -> bool:
     """Whether no trouble can arise from a service before its next change."""
     tasks = view.tasks_of_service(service.id)
     paused = service.update_status is not None and service.update_status.state in PAUSED
+    if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
+        return False
     return not paused and not waiting(tasks) and not any(_runs_again(task) for task in tasks)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
 from api.types.swarm import Resources
 from api.wire import publishing
@@ -23,22 +24,39 @@ def cure(task: Task) -> str:
     return "; ".join(dict.fromkeys(tell(task) for phrase, tell in _CURES if phrase in reason)) if reason else ""
 
 
+def _local_volumes(task: Task) -> str:
+    """Their names. On another node they would be empty, so no hint may send such a task there."""
+    return ", ".join(mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount))
+
+
+def _or_add_node(task: Task) -> str:
+    return "" if _local_volumes(task) else ", or add a node"
+
+
 def _reserved(task: Task) -> str:
     wanted = (task.spec.resources.reservations if task.spec.resources is not None else None) or Resources()
     parts = [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
     parts += [f"{wanted.memory_bytes / GIB:.3g} GiB"] if wanted.memory_bytes else []
     parts += ["generic resources"] if wanted.generic_resources else []
-    return f"each task reserves {' and '.join(parts)}: reserve less (--reserve-cpu, --reserve-memory), or add a node"
+    return (
+        f"each task reserves {' and '.join(parts)}: reserve less (--reserve-cpu, --reserve-memory){_or_add_node(task)}"
+    )
 
 
 def _constraints(task: Task) -> str:
-    found = []
+    found, volumes = [], _local_volumes(task)
     for text in task.spec.placement.constraints if task.spec.placement is not None else ():
         key, equal, value = (part.strip() for part in text.partition("=="))
         if equal and key.casefold().startswith(_NODE_LABEL):
             found.append(f"docker node update --label-add {key[len(_NODE_LABEL) :]}={value} NODE")
-        else:
+        elif not volumes:
             found.append(f"docker service update --constraint-rm '{text}' {task.service_name}")
+    if volumes:
+        labels = f" ({', '.join(found)})" if found else ""
+        return (
+            f"the node with the data of its local volumes ({volumes}) has to be active and meet all constraints{labels}"
+            "; on any other node the volumes would be empty"
+        )
     return "a node has to meet all constraints: " + ", or ".join(found)
 
 
@@ -61,7 +79,9 @@ def _addresses(task: Task) -> str:
 
 
 def _always(text: str) -> Callable[[Task], str]:
-    return lambda task: text.format(service=task.service_name, image=task.spec.container_spec.image)
+    return lambda task: text.format(
+        service=task.service_name, image=task.spec.container_spec.image, or_add_node=_or_add_node(task)
+    )
 
 
 _CURES: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
@@ -76,9 +96,9 @@ _CURES: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("are not allowed on", _always("start shoald with --allow-service-options on a node that may run {service}")),
     ("no label with an address", _addresses),
     ("missing plugin", _plugins),
-    ("host-mode port already in use", _always("publish another port, or in mode ingress, or add a node")),
+    ("host-mode port already in use", _always("publish another port, or in mode ingress{or_add_node}")),
     ("unsupported platform", _platforms),
-    ("max replicas per node", _always("docker service update --replicas-max-per-node with more, or add a node")),
+    ("max replicas per node", _always("docker service update --replicas-max-per-node with more{or_add_node}")),
     ("scheduling constraints not satisfied", _constraints),
     # from the allocator
     ("no available IPv4 addresses", _always("its subnet is full: make a network with a larger --subnet, and use that")),

@@ -10,6 +10,7 @@ from cryptography import x509
 
 from api.types.objects import Certificate, Node, NodeState, Service, Task, TaskState, UpdateStatus
 from api.types.picture import Trouble
+from api.types.swarm import UpdateConfig
 from api.types.use import NodeUse
 from base.clock import NS
 from ca.certificates import create_root
@@ -174,3 +175,78 @@ def test_a_certificate_that_nobody_renews_is_told_before_its_end() -> None:
 
     assert told(NOW + life_ns // 2) == []
     assert told(NOW + life_ns - life_ns // 100) == told(NOW + 2 * life_ns) == ["certificates"]
+
+
+# --- local volumes ---------------------------------------------------------------------------------------------------
+
+
+def slot_history(of: Service, *nodes: str, created_s: float = NOW_S - 60) -> list[Task]:
+    """Tasks of one slot that ran on these nodes, one after the other; the last one still runs."""
+    over = {"state": TaskState.SHUTDOWN, "desired": TaskState.SHUTDOWN}
+    tasks = [
+        make.task(of, on=node, created=created_s + number, **(over if number < len(nodes) - 1 else {}))
+        for number, node in enumerate(nodes)
+    ]
+    return [msgspec.structs.replace(changed(task, ran_at=1), labels=of.spec.labels) for task in tasks]
+
+
+def labelled(of: Service, value: str) -> Service:
+    return msgspec.structs.replace(of, spec=msgspec.structs.replace(of.spec, labels={"shoal.volumes": value}))
+
+
+DATABASE = make.service(task=make.template(driver="local"))
+
+
+@pytest.mark.parametrize("nodes", [("n1", "n2"), ("n1", "n2", "n2")])
+def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str, ...]) -> None:
+    state = view(DATABASE, make.node("n1"), make.node("n2"), *slot_history(DATABASE, *nodes))
+    (found,) = of_service(state, DATABASE, NOW)
+    assert found.what == "web.1 moved from host-n1 to host-n2 without its local volumes"
+    assert "shoal.volumes=stay web" in found.cure
+    assert not is_sound(state, DATABASE)
+
+
+@pytest.mark.parametrize(("driver", "nodes"), [("local", ("n1", "n1")), ("", ("n1", "n2")), ("ceph", ("n1", "n2"))])
+def test_a_task_that_has_its_data_is_no_problem(driver: str, nodes: tuple[str, ...]) -> None:
+    service = make.service(task=make.template(driver=driver))
+    assert said(*slot_history(service, *nodes), service=service) == []
+
+
+def test_the_label_ends_the_report_and_a_move_in_spite_of_it_is_reported_for_an_hour() -> None:
+    assert said(*slot_history(DATABASE, "n1", "n2"), service=labelled(DATABASE, "stay")) == []
+    prefer = labelled(DATABASE, "prefer")
+    assert len(said(*slot_history(prefer, "n1", "n2"), service=prefer)) == 1
+    assert said(*slot_history(prefer, "n1", "n2", created_s=NOW_S - 4000), service=prefer) == []
+
+
+def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
+    service = make.service(task=make.template(driver="local"), update=UpdateConfig(order="start-first"))
+    (found,) = of_service(view(service), service, NOW)
+    assert (found.about, "--update-order stop-first" in found.cure) == ("volumes", True)
+    assert not is_sound(view(service), service)
+
+
+@pytest.mark.parametrize(("state", "advice"), [(NodeState.READY, "drain"), (NodeState.DOWN, "node rm")])
+@pytest.mark.parametrize("driver", ["", "local"])
+def test_no_hint_moves_tasks_off_a_node_with_local_volumes(state: NodeState, advice: str, driver: str) -> None:
+    service = make.service(task=make.template(driver=driver))
+    sight = Sight("n1", falls={"n1": [NOW - NS] * 3})
+    (found,) = judge(view(make.node("n1", state=state), *slot_history(service, "n1")), [], sight, NOW)
+    assert (advice in found.cure) == (not driver)
+
+
+@pytest.mark.parametrize(
+    ("reason", "advice"),
+    [
+        ("scheduling constraints not satisfied", "--constraint-rm"),
+        ("insufficient resources", "add a node"),
+        ("host-mode port already in use", "add a node"),
+        ("max replicas per node", "add a node"),
+    ],
+)
+@pytest.mark.parametrize("driver", ["", "local"])
+def test_no_hint_sends_a_waiting_task_away_from_its_local_volume(reason: str, advice: str, driver: str) -> None:
+    service = make.service(task=make.template(driver=driver, constraints=["node.hostname==w1"]))
+    task = changed(make.task(service, state=TaskState.PENDING, on=""), err=f"no suitable node ({reason} on 1 node)")
+    (found,) = of_service(view(service, task), service, NOW)
+    assert (advice in found.cure) == (not driver)
