@@ -139,6 +139,8 @@ class Execs:
                 container.execs.add(item.id)
                 if item.started:
                     await self._adopt(item)
+            else:  # the daemon may have crashed between saving the exit code and cleaning up
+                await self._kit.runtime.forget_exec(container.id, item.id)
         await self._kit.disk.run(self._records.remove, orphans)
 
     async def _adopt(self, item: Exec) -> None:

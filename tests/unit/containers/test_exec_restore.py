@@ -1,0 +1,23 @@
+"""Execs after a crash of the daemon."""
+
+from api.types.exec import ExecBody
+from tests.unit.containers.fakes import until
+
+
+async def test_a_crash_after_the_exit_code_is_saved_leaves_nothing_in_the_runtime(bench, monkeypatch):
+    await bench.run("web")
+    made = await bench.containers.execs.create("web", ExecBody(cmd=["true"]))
+    await bench.containers.execs.start(made.id, detach=True, tty=False)
+    skipped = []
+
+    async def crash_before_cleanup(*ids):
+        skipped.append(ids)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(bench.runtime, "forget_exec", crash_before_cleanup)
+        bench.runtime.processes[f"exec {made.id}"].ends(3)
+        await until(lambda: skipped)
+
+    after = await bench.again()
+    assert after.execs.inspect(made.id).exit_code == 3
+    assert f"exec {made.id}" not in bench.runtime.processes
