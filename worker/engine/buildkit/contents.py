@@ -62,7 +62,9 @@ class Contents:
         async with self.open_blob(digest, 0) as (reader, _start):
             while (more := await reader.read()) and len(data) <= size_max:
                 data += more
-        if len(data) > size_max or f"sha256:{hashlib.sha256(data).hexdigest()}" != digest:
+        if len(data) > size_max:
+            raise Upstream(f"blob {digest[:80]} is larger than {size_max} bytes")
+        if f"sha256:{hashlib.sha256(data).hexdigest()}" != digest:
             raise Upstream(f"the client has another content of {digest[:80]}")
         return data
 

@@ -98,7 +98,7 @@ def statements_in(attached: Attached) -> list[Attestation]:
     """The statements of a manifest, to write them anew. Layers that are no statements are passed over."""
     found = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
-        with contextlib.suppress(msgspec.MsgspecError):
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
             told = msgspec.json.decode(attached.blobs[layer["digest"]], type=_Statement)
             found.append(Attestation(told.kind, bytes(told.predicate), ""))
     return found
