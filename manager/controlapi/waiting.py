@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, Waiting
 from api.wire.cures import cure
 from base.clock import NS
+from manager.labels import STAY, VOLUMES
 
 _STEPS = {
     TaskState.NEW: "it gets its addresses and ports",
@@ -39,6 +41,12 @@ def _given_up(last: Task) -> Waiting | None:
     if last.desired_state is not TaskState.SHUTDOWN or last.status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return None
     again = f"docker service update --force {last.service_name} starts it anew"
+    volumes = writable_local_volumes(last.spec.container_spec.mounts)
+    if volumes and last.labels.get(VOLUMES) != STAY:
+        again = (
+            f"docker service update --force --label-add {VOLUMES}={STAY} {last.service_name} restarts it on the node "
+            f"that has its volume {volumes[0]}"
+        )
     return Waiting(
         task_id=last.id,
         slot=last.shown_slot,

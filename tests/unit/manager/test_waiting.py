@@ -67,3 +67,9 @@ def test_an_old_failure_is_not_reported_as_the_reason() -> None:
     new = make.task(service, state=TaskState.PENDING, on="", created=600)
     (found,) = waiting([old, on_dead_node, new])
     assert (found.reason, found.since, found.cure) == ("the scheduler looks for a node", 600 * NS, "")
+
+
+def test_the_hint_to_restart_keeps_a_task_with_its_local_volume() -> None:
+    service = make.service(task=make.template(driver="local"))
+    (found,) = waiting([make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN)])
+    assert "--force --label-add shoal.volumes=stay web" in found.cure
