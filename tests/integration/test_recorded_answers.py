@@ -6,6 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from daemon import VERSION
+from daemon.version import commit
+from tests.integration.recorded.answers import Lines
 from tests.integration.recorded.comparison import differences
 from tests.integration.recorded.recording import Answers, corrections, play, read
 from tests.integration.recorded.requests import NOUNS
@@ -21,9 +24,21 @@ def told() -> Iterator[dict[str, Answers]]:
         yield play(api)
 
 
+def with_current_version(recorded: Lines) -> Lines:
+    """The recording is of release 0.1.0, which showed no commit."""
+    current = {
+        "Version": f'"{VERSION}"',
+        "ServerVersion": f'"{VERSION}"',
+        "DockerVersion": f'"{VERSION}"',
+        "header server": f'"Shoal/{VERSION} (linux)"',
+    }
+    lines = {path: current.get(path, value) if "0.1.0" in value else value for path, value in recorded.items()}
+    return lines | ({"GitCommit": f'"{commit()}"'} if "GitCommit" in recorded else {})
+
+
 @pytest.mark.parametrize("noun", NOUNS)
 def test_answers_are_as_recorded(told: dict[str, Answers], noun: str) -> None:
-    wanted = read(noun)
+    wanted = {title: with_current_version(lines) for title, lines in read(noun).items()}
     for correction in corrections():
         for title, recorded in wanted.items():
             if correction.applies(title, recorded):
