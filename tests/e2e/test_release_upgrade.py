@@ -9,18 +9,20 @@ import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from daemon import VERSION
 from lab import swarm
 from lab.lab import Lab, running
+from lab.paths import ROOT
 from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, label, leader, mark, settled
 from tests.e2e.network_load import Load
-from tests.e2e.upgrade_workloads import ECHO_SERVER, EchoConnection, Shell, echoes, resolves
+from tests.e2e.upgrade_workloads import ECHO_SERVER, EchoConnection, Shell, echoes, relay_trees, resolves
 from tests.releases import RELEASES, Release, unpack
 
 HOSTS = (*MANAGERS, "w1")
@@ -35,8 +37,8 @@ NEWER_FEATURES = {
 class MixedSwarm:
     """Three managers and a worker, each of which runs the old release or this checkout."""
 
-    def __init__(self, lab: Lab, release: Release, program: list[str]) -> None:
-        self.lab, self.release, self._program = lab, release, program
+    def __init__(self, lab: Lab, release: Release, tree: Path, program: list[str]) -> None:
+        self.lab, self.release, self.tree, self._program = lab, release, tree, program
 
     def install_release(self, host: str) -> None:
         """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
@@ -86,9 +88,10 @@ def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     (relay,) = tree.glob("worker/**/relay/program.py")
     relay.write_text(relay.read_text() + "# another version\n")
     with running(f"{RUN}-old", managers=3, workers=1) as lab:
-        found = MixedSwarm(lab, request.param, program)
+        found = MixedSwarm(lab, request.param, tree, program)
+        found.install_release(HOSTS[0])  # compiles the modules for all
         with ThreadPoolExecutor(len(HOSTS)) as pool:
-            list(pool.map(found.install_release, HOSTS))
+            list(pool.map(found.install_release, HOSTS[1:]))
         swarm.form(lab, members=HOSTS)
         # On a busy machine a restart can take longer than three heartbeats, and then the node's tasks are replaced.
         cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
@@ -145,10 +148,18 @@ def check_mixed(lab: Lab, release: Release, upgraded: str) -> None:
         assert "upgrade all managers first" in docker.bad(*command).err
     if release.level:
         assert docker.ok("service", "logs", "--raw", "web").split() == ["started"] * len(HOSTS)
-    curl = ("curl", "-sN", "--max-time", "4", "--unix-socket", str(lab.socket(upgraded)), "http://x/swarm/picture")
-    overview = subprocess.run(curl, capture_output=True, text=True, check=False).stdout
-    assert '"Silent":[]' in overview, "the old leader reports which managers it reaches"
-    assert '"Whole":true' in overview
+    curl = ("curl", "-sN", "--max-time", "20", "--unix-socket", str(lab.socket(upgraded)), "http://x/swarm/picture")
+    missing = {'"Silent":[]', '"Whole":true'}  # the old leader reports which managers it reaches
+    with subprocess.Popen(curl, stdout=subprocess.PIPE, text=True) as overview:
+        while missing and (line := overview.stdout.readline()):
+            missing = {each for each in missing if each not in line}
+        overview.kill()
+    assert not missing
+
+
+def check_takeover(lab: Lab, tree: Path) -> None:
+    """The relay of the other release has handed its ports over, and has ended on m3, where no connection holds it."""
+    until(lambda: relay_trees(lab, "m3") == {tree}, timeout_s=20, what=f"only a relay of {tree} on m3")
 
 
 def newer_features(release: Release) -> list[tuple[str, ...]]:
@@ -179,6 +190,7 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
         for host in others:
             mixed.upgrade(host)
         shell.check_and_end()
+        check_takeover(lab, ROOT)
         check_relays()
         check_services(lab, release)
 
@@ -186,6 +198,7 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
         for host in mixed.followers_first():
             mixed.downgrade(host)
         shell.check_and_end()
+        check_takeover(lab, mixed.tree)
         check_relays()
         check_services(lab, release)
         load.clean(at_least=100)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 from lab.lab import Lab
 from lab.wait import until
@@ -51,6 +52,12 @@ def echoes(lab: Lab, host: str, address: str, port: int) -> bool:
     """Whether a new connection works."""
     with EchoConnection(lab, host, address, port) as connection:
         return connection.ping() == "ping"
+
+
+def relay_trees(lab: Lab, host: str) -> set[Path]:
+    """The source trees from which the host's running relays were started."""
+    words = lab.run(host, "sh", "-c", "cat /proc/[0-9]*/cmdline").stdout.split("\0")
+    return {Path(word.rpartition("/worker/")[0]) for word in words if word.endswith("/program.py")}
 
 
 def resolves(docker: Docker, container: str, name: str) -> bool:
