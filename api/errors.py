@@ -3,7 +3,7 @@ statuses, and only `api.rpc` knows gRPC codes. Users read the message: it names 
 
 from __future__ import annotations
 
-from base import disk
+from base import diskerrors
 
 
 class ShoalError(Exception):
@@ -20,7 +20,7 @@ class ShoalError(Exception):
     @property
     def message(self) -> str:
         """The text for users. If the cause is a full or failing disk, the text names the disk."""
-        return disk.explained(self._message, self.__cause__ or self.__context__)
+        return diskerrors.explained(self._message, self.__cause__ or self.__context__)
 
 
 class NotFound(ShoalError):

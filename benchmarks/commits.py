@@ -41,7 +41,7 @@ from ca.client import join
 from ca.identity import IdentityStore
 from ca.tls import channel
 from lab.paths import ROOT, LabError, base_environment, tool
-from manager.founding import found
+from manager.cluster.bootstrap import found
 from manager.manager import Manager, ManagerConfig
 from manager.store.memory import Action, Transaction
 from manager.store.store import Batch

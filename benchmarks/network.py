@@ -19,7 +19,7 @@ from lab import swarm
 from lab.lab import Lab, running
 from lab.wait import until
 from worker.engine.networks.kernel.nft import Context
-from worker.engine.networks.overlay import balancing
+from worker.engine.networks.overlay import loadbalancer
 from worker.engine.syscalls import netns
 
 SERVICES, BACKENDS = 1_000, 3
@@ -79,13 +79,13 @@ def one_among_many(times: int) -> dict[str, float]:
 
     def work() -> list[float]:
         context = Context()
-        context.run(balancing.whole_client(before))
+        context.run(loadbalancer.whole_client(before))
         taken: list[float] = []
         now: dict[str, tuple[str, ...]] = {address[0]: before[address[0]]}
         for turn in range(times):
             after: dict[str, tuple[str, ...]] = {address[0]: (f"10.202.0.{turn % 250}", "10.201.0.1")}
             begun = time.monotonic()
-            context.run(balancing.change_client(now, after))
+            context.run(loadbalancer.change_client(now, after))
             taken.append(time.monotonic() - begun)
             now = after
         context.free()
@@ -147,11 +147,11 @@ def seconds_to_every_table(lab: Lab, clients: dict[str, int], number: int) -> fl
     state = ("service", "ps", "--format", "{{.CurrentState}}", name)
     until(lambda: lab.docker("m1", *state).startswith("Running"), timeout_s=30, what=name, interval_s=0.01)
     begun = time.monotonic()
-    chain = balancing.chain_of(vip)
+    chain = loadbalancer.chain_of(vip)
 
     def there(host: str) -> bool:
         listed = lab.run(
-            host, "nsenter", "-t", str(clients[host]), "-n", "nft", "list", "chain", "ip", balancing.TABLE, chain
+            host, "nsenter", "-t", str(clients[host]), "-n", "nft", "list", "chain", "ip", loadbalancer.TABLE, chain
         )
         return "dnat" in listed.stdout
 

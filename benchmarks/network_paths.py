@@ -11,8 +11,8 @@ from api.types.dataplane import Overlay, OverlayChange, OverlayPool, OverlayPort
 from lab.lab import Lab
 from lab.wait import until
 from worker.engine.networks.kernel.nft import Context
-from worker.engine.networks.overlay import balancing
-from worker.engine.networks.overlay.mesh import gate_targets, host_targets
+from worker.engine.networks.overlay import loadbalancer
+from worker.engine.networks.overlay.ingress import gate_targets, host_targets
 from worker.engine.networks.overlay.state import OverlayState
 from worker.engine.syscalls import netns
 
@@ -187,10 +187,12 @@ def main() -> None:
     backends = state.backends(["net"])
     targets = gate_targets(wanted), host_targets(wanted, {}, "172.18.0.2")
     daemon = _resident_kb() - before
-    table = f"ip {balancing.TABLE}"
-    client = balancing.whole_client(backends).replace(table, table + "{n}")
-    mesh = balancing.whole_mesh("shoal_mesh", targets[1]).replace("ip shoal_mesh", "ip shoal_mesh{n}")
-    gate = balancing.whole_gate(targets[0], "eth0").replace(f"ip {balancing.GATE}", f"ip {balancing.GATE}{{n}}")
+    table = f"ip {loadbalancer.TABLE}"
+    client = loadbalancer.whole_client(backends).replace(table, table + "{n}")
+    mesh = loadbalancer.whole_mesh("shoal_mesh", targets[1]).replace("ip shoal_mesh", "ip shoal_mesh{n}")
+    gate = loadbalancer.whole_gate(targets[0], "eth0").replace(
+        f"ip {loadbalancer.GATE}", f"ip {loadbalancer.GATE}{{n}}"
+    )
     kernel = {name: _kernel_kb(text) for name, text in (("container", client), ("mesh", mesh), ("gate", gate))}
     print(json.dumps({"daemon": round(daemon / 1024, 1)} | {key: round(kb / 1024, 2) for key, kb in kernel.items()}))
 

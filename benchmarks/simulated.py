@@ -25,13 +25,13 @@ import uvloop
 from api.server.app import App
 from api.server.routers import task
 from api.types.objects import Node, NodeState, TaskState
-from api.types.payload import PayloadSpec
-from api.types.picture import PictureMessage
+from api.types.overview import PictureMessage
+from api.types.secret import PayloadSpec
 from api.types.swarm import FileTarget, SecretReference, UpdateConfig
 from benchmarks.results import keep
 from lab.paths import ROOT
 from lab.unixhttp import ask
-from manager.labels import FOLLOW
+from manager.labels.definitions import FOLLOW
 from manager.store.store import Store
 from tests.unit.manager.swarm import Swarm, service_spec
 

@@ -21,7 +21,7 @@ from ca.identity import Identity
 from ca.tls import channel
 from tests.unit.exec.engine import FakeEngine
 from worker.agent.agent import Agent
-from worker.agent.use import HostUse
+from worker.agent.hoststats import HostUse
 
 CLOCK = SystemClock()
 AT_ONCE = 8

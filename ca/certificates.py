@@ -33,7 +33,7 @@ from api.errors import InvalidArgument
 from api.types.objects import RootCA
 from base import pem as pem_files
 from base.clock import NS
-from base.logs import Secret
+from base.logsetup import Secret
 
 WORKER, MANAGER = "worker", "manager"
 ROLES = (WORKER, MANAGER)

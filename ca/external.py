@@ -21,7 +21,7 @@ from cryptography.x509.oid import NameOID
 
 from api.errors import Unavailable
 from api.types.swarm import ExternalCA
-from base.trust import system_context
+from base.tlsclient import system_context
 from ca.certificates import ROLE_PREFIX
 
 log = logging.getLogger(__name__)

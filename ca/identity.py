@@ -17,13 +17,13 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
 from api.errors import ShoalError, Unauthorized
+from base.atomicfile import sync_directory, write_durably
 from base.clock import NS
-from base.files import sync_directory, write_durably
-from base.twice import Twice
+from base.mirroredfile import Twice
+from ca.autolock import Vault
 from ca.certificates import BACKDATE_NS, ROLE_PREFIX, is_authority, same_key
 from ca.rotation import issuer_among
 from ca.tokens import root_digest
-from ca.vault import Vault
 
 _PEM_END = b"-----END CERTIFICATE-----"
 CERTIFICATE, KEY, NEXT_KEY, ROOT = "swarm-node.crt", "swarm-node.key", "swarm-node.key.next", "swarm-root-ca.crt"

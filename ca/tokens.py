@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from api.errors import InvalidArgument
 from api.types.objects import JoinTokens
 from base.ids import base36, swarm_id
-from base.logs import Secret
+from base.logsetup import Secret
 
 DIGEST_LENGTH = 50
 SECRET_LENGTH = 25

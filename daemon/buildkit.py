@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from api.server.raw import RawStream
+from api.server.hijack import RawStream
 from api.server.streams import Report
 from api.types.build import BuildOutput, BuildRequest
 from base.clock import Clock
@@ -17,7 +17,7 @@ from base.offload import Pool
 from daemon import VERSION
 from worker.engine.builder.builder import Builder
 from worker.engine.builder.steps.workspace import Workspace
-from worker.engine.buildkit.trees import Trees
+from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.images.service import ImageService
 from worker.engine.registry.registries import Registries
 

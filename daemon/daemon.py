@@ -12,7 +12,6 @@ from pathlib import Path
 
 from api.server.app import App
 from api.server.routers import (
-    absent,
     build,
     buildkit,
     container,
@@ -21,38 +20,39 @@ from api.server.routers import (
     image,
     network,
     node,
-    page,
+    overview,
     paths,
-    payload,
-    picture,
     plugin,
     recovery,
     registry,
+    secret,
     service,
     service_logs,
     swarm,
     system,
     task,
     task_container,
+    ui,
+    unsupported,
     volume,
 )
 from api.server.routers import exec as exec_router
-from base import logs
+from base import logsetup
 from base.clock import SystemClock
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
-from daemon.config import Config, reloaded
+from daemon.config.settings import Config, reloaded
 from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.hosts import names_of, split_host
 from daemon.listeners import forget_sockets, listen, open_sockets, unix_path
-from daemon.losses import Lost
 from daemon.networks import Networks
+from daemon.recovery import Lost
+from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.swarm import Swarm
-from daemon.swarm.tasks import remove_task_containers, task_engine
-from daemon.swarm.visitors import Visitors
+from daemon.swarm.tunnelapi import Visitors
 from daemon.system import System
-from daemon.ui.own import OwnPage
+from daemon.ui.embedded import OwnPage
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins
@@ -91,7 +91,7 @@ class Daemon:
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._page = OwnPage(config, self._called)
         routes = [
-            *absent.routes(),
+            *unsupported.routes(),
             *system.routes(self._system),
             *container.routes(self._engine.containers),
             *exec_router.routes(self._engine.containers.execs),
@@ -107,14 +107,14 @@ class Daemon:
             *volume.routes(self._engine.volumes),
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
-            *picture.routes(self._swarm),
+            *overview.routes(self._swarm),
             *node.routes(self._swarm),
             *service.routes(self._swarm),
-            *payload.routes(self._swarm),
+            *secret.routes(self._swarm),
             *task.routes(self._swarm),
             *task_container.routes(self._swarm),
             *service_logs.routes(self._swarm),
-            *page.routes(self._page),
+            *ui.routes(self._page),
         ]
         self._app = App(
             routes,
@@ -148,14 +148,14 @@ class Daemon:
             self._open = stack.pop_all()
 
     async def _tell_metrics(self, stack: contextlib.AsyncExitStack) -> None:
-        from daemon.metrics import Metrics  # late: most daemons do without the library
+        from daemon.metrics.engine import Metrics  # late: most daemons do without the library
 
         metrics = Metrics(self._engine, self._system, self._swarm, containers=self._config.metrics_containers)
         metrics.start()
         stack.push_async_callback(metrics.close)
         self._app.observe = metrics.observe
         run = self._config.exec_root
-        server = Unprivileged(User.METRICS, "daemon.scraping", run, metrics.answering.listen)
+        server = Unprivileged(User.METRICS, "daemon.metrics.server", run, metrics.answering.listen)
         stack.push_async_callback(server.close)
         _, address, port = split_host(f"tcp://{self._config.metrics_addr}")
         server.start(await open_sockets(address, port), {"names": sorted(self._called)})
@@ -164,7 +164,7 @@ class Daemon:
     def reload(self, read: Config) -> None:
         """Take over settings changeable without a restart; the log names the others."""
         self._config, waiting = reloaded(self._config, read)
-        logs.set_level(self._config.log_level)
+        logsetup.set_level(self._config.log_level)
         self._engine.reload(self._config)
         self._system.reload(self._config)
         log.info("configuration reloaded")

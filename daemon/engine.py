@@ -17,7 +17,7 @@ from api.wire.ipam import AddressPools
 from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.enginedb import engine_records
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.engine import Containers

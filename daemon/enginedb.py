@@ -6,9 +6,9 @@ import hashlib
 import os
 from pathlib import Path
 
-from worker.engine.containers.kit import ABOUT
+from worker.engine.containers.deps import ABOUT
 from worker.engine.containers.model import TABLE as CONTAINERS
-from worker.engine.database.copies import Place
+from worker.engine.database.mirror import Place
 from worker.engine.database.records import Records
 from worker.engine.images.model import HOLDS
 from worker.engine.networks.model import SANDBOXES

@@ -17,7 +17,7 @@ from api.errors import Conflict, InvalidArgument
 from api.server import tls
 from api.server.app import App
 from base import pem
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.hosts import DEFAULT_HOST, split_host
 
 log = logging.getLogger(__name__)

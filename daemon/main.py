@@ -22,14 +22,14 @@ from typing import TYPE_CHECKING, NoReturn, TextIO
 import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
-from base import disk, faultpoint, logs, openfiles, privileges, trust
+from base import diskerrors, faultpoint, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import TaskOwner
-from daemon import config as daemon_config
-from daemon import traces
+from daemon import stackdump
 from daemon.commands import COMMANDS
-from daemon.readiness import ServiceManager, host_ends
-from daemon.remapping import remapped
+from daemon.config import settings as daemon_config
+from daemon.systemd import ServiceManager, host_ends
+from daemon.userns import remapped
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 if TYPE_CHECKING:
@@ -65,13 +65,13 @@ def main(argv: Sequence[str] | None = None) -> int:
     if os.geteuid() != 0:
         print("shoald: needs to be run as root", file=sys.stderr)
         return 1
-    logs.set_up(config.log_level, config.log_format)
+    logsetup.set_up(config.log_level, config.log_format)
     for told in config.without_effect:
         log.info("setting without effect here: %s", told)
     _use_proxies(config)
     manager = ServiceManager()
     os.umask(0o022)
-    disk.set_home(config.data_root)
+    diskerrors.set_home(config.data_root)
     openfiles.raise_limit()
     try:
         config = remapped(config)
@@ -135,7 +135,7 @@ def _operate(words: Sequence[str]) -> int:
 
 async def _serve(config: daemon_config.Config, words: Sequence[str], manager: ServiceManager) -> None:
     # Late: these imports start threads, and the namespace comes first.
-    with trust.without_authorities():
+    with tlsclient.without_authorities():
         import aiohttp  # noqa: F401
     from daemon.daemon import Daemon
 
@@ -154,7 +154,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
             log.error("configuration not reloaded, all stays as it was error=%s", error.message.replace("\n", "; "))
 
     def tell_stacks() -> None:
-        log.warning("asked for what this daemon is doing path=%s", traces.write(config.exec_root))
+        log.warning("asked for what this daemon is doing path=%s", stackdump.write(config.exec_root))
 
     loop.add_signal_handler(signal.SIGUSR1, tell_stacks)
     try:
@@ -217,9 +217,9 @@ def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
         os.chown(gate, 0, config.ids.root[1])
         gate.chmod(0o710)
     except OSError as error:
-        if not disk.fails(error) or not config.data_root.is_dir():
+        if not diskerrors.fails(error) or not config.data_root.is_dir():
             raise Internal(f"{config.data_root}: {error}") from error
-        log.error("%s: running containers are looked after, and nothing can be made", disk.told(error))
+        log.error("%s: running containers are looked after, and nothing can be made", diskerrors.told(error))
     config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     with contextlib.ExitStack() as stack:
         for place in sorted({gate, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`
@@ -240,7 +240,7 @@ def _lock_file(path: Path) -> TextIO:
         os.fchmod(lock.fileno(), 0o600)  # whoever can open the file can hold the lock
         return lock
     except OSError as error:
-        if not disk.fails(error) or not path.exists():
+        if not diskerrors.fails(error) or not path.exists():
             raise Internal(f"{path}: {error}") from error
         return open(path)  # a read-only disk: the lock needs no writing
 

@@ -12,8 +12,8 @@ from msgspec import UNSET
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotInSwarm, Unavailable
 from api.server.backends import ClusterBackend, ControlBackend
-from api.server.network_views import members, peers, services
-from api.server.overlay_views import network_spec, node_network_view, overlay_view
+from api.server.convert.network import members, peers, services
+from api.server.convert.overlay import network_spec, node_network_view, overlay_view
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NODE_NETWORKS

@@ -19,7 +19,7 @@ from base import privileges
 DEPLOY_S = 300.0
 POLL_S = 0.1
 """How soon a cancellation is noticed."""
-BECOME = Path(privileges.__file__).with_name("become.py")
+BECOME = Path(privileges.__file__).with_name("runas.py")
 
 
 def stack(

@@ -16,7 +16,7 @@ from pathlib import Path
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.types import generic
+from api.types import genericresource
 from api.types.auth import AuthConfig
 from api.types.objects import NodeDescription
 from api.types.system import (
@@ -36,7 +36,7 @@ from api.wire import versions
 from base import smallfiles
 from base.clock import Clock, rfc3339nano
 from daemon import VERSION
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.engine import Engine
 from daemon.hosts import split_host
 from daemon.version import commit, with_commit
@@ -169,7 +169,7 @@ class System:
                 AddressPool(base=pool.base, size=pool.size) for pool in self._config.default_address_pools
             ]
             or UNSET,
-            generic_resources=generic.parse(self._config.node_generic_resources) or None,
+            generic_resources=genericresource.parse(self._config.node_generic_resources) or None,
             swarm=swarm,
         )
 
@@ -193,7 +193,7 @@ class System:
         logs = [("Log", name) for name in (*DRIVERS, *self._engine.plugins.of_kind(LOG))]
         plugins = [*volumes, *(("Network", name) for name in NETWORK_DRIVERS), *logs]
         encryption = self._engine.networks.encryption()
-        offered = generic.parse(self._config.node_generic_resources)
+        offered = genericresource.parse(self._config.node_generic_resources)
         return replace(
             describe(with_commit(), labels, plugins),
             encryption=encryption,

@@ -34,50 +34,50 @@ from api.rpc.swarm_methods import (
 from api.types.dispatch import RaftJoinRequest, RaftJoinResponse, RaftLeaveRequest, RaftLeaveResponse
 from api.types.levels import LEVEL
 from api.types.objects import Cluster, Node
-from api.types.picture import Trouble
+from api.types.overview import Trouble
 from base.clock import Clock
 from base.hostport import joined, split
 from ca.authorities import Authorities
+from ca.autolock import Vault
 from ca.identity import Identity
 from ca.server import CaServer
 from ca.tls import ServerTls, channel
 from ca.tokens import new_token
-from ca.vault import Vault
 from manager import operations as ops
 from manager.allocator.loop import Allocator
+from manager.attachments import Guests
+from manager.autoscaler.loop import Scaler
+from manager.cluster.bootstrap import Founding, own_identity
+from manager.cluster.castore import Registry
+from manager.cluster.logfiles import LOG_FILE
+from manager.cluster.membership import Membership, new_raft_id
+from manager.cluster.raftconfig import DEFAULT, raft_settings
+from manager.cluster.raftkeys import RaftKeys
+from manager.cluster.roles import role_now
+from manager.cluster.rootrotation import RootKeeper
+from manager.configrollout import Follower
 from manager.controlapi.control import Control
-from manager.controlapi.payloads import PayloadWrites
-from manager.controlapi.writes import Writes
-from manager.dispatcher.service import Dispatcher, host_of
-from manager.following import Follower
+from manager.controlapi.mutations import Writes
+from manager.controlapi.secrets import PayloadWrites
+from manager.convergence import Settling
+from manager.cron.loop import Timekeeper
+from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.forward import LeaderLink
-from manager.founding import Founding, own_identity
-from manager.guests import Guests
 from manager.leadership import Leadership, Loops
-from manager.logfiles import LOG_FILE
 from manager.logs import ServiceLogs
-from manager.lookout import Lookout
-from manager.membership import Membership, new_raft_id
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
-from manager.orchestrator.timekeeper import Timekeeper
-from manager.picture import Pictures
-from manager.raftkeys import RaftKeys
-from manager.registry import Registry
-from manager.roles import role_now
-from manager.rootkeeper import RootKeeper
-from manager.scaler import Scaler
+from manager.overview.nodehealth import Lookout
+from manager.overview.problems import Split
+from manager.overview.watch import Pictures
 from manager.scheduler.loop import Scheduler
-from manager.settings import DEFAULT, raft_settings
-from manager.settling import Settling
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.troubles import Split
-from manager.visits import Visits
+from manager.tunnels import Visits
 from raft.errors import LogRolledBack, NotLeader
 from raft.node import RaftConfig, RaftNode
-from raft.storage.mark import mark_as_rolled_back
+from raft.storage.highwater import mark_as_rolled_back
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.grpc import GrpcTransport
 

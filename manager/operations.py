@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
-from api.types.payload import Kind, PayloadSpec
+from api.types.secret import Kind, PayloadSpec
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.use import NodeUse
-from api.types.visits import VisitOrder
+from api.types.tunnel import VisitOrder
+from api.types.usage import NodeUse
 
 
 class Operation(Record, frozen=True, kw_only=True):

@@ -11,9 +11,10 @@ from pathlib import Path
 
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
 from base.clock import Clock
-from ca.vault import Vault
-from manager import archive, raftkeys
-from manager.logfiles import LOG_FILE
+from ca.autolock import Vault
+from manager import logarchive
+from manager.cluster import raftkeys
+from manager.cluster.logfiles import LOG_FILE
 from manager.manager import CERTIFICATES, raft_keys
 from raft import recovery
 from raft.errors import StorageCorrupt
@@ -57,7 +58,7 @@ def fault_of_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> s
 
 def lay_log_aside(state_dir: Path, clock: Clock, vault: Vault | None = None) -> None:
     """Rename an unusable log, so this node can join its managers as a new member; likewise unreadable keys. Blocks."""
-    archive.set_aside(state_dir)
+    logarchive.set_aside(state_dir)
     try:
         raft_keys(state_dir, clock, vault)
     except (Internal, Unauthorized):
@@ -66,7 +67,7 @@ def lay_log_aside(state_dir: Path, clock: Clock, vault: Vault | None = None) -> 
 
 def retire_log(state_dir: Path) -> None:
     """Set the log of a former manager aside with its keys; a later promotion begins with new keys."""
-    archive.set_aside(state_dir)
+    logarchive.set_aside(state_dir)
     raftkeys.forget(state_dir / CERTIFICATES)
 
 

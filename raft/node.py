@@ -20,16 +20,16 @@ import msgspec
 
 from api.errors import Conflict, ShoalError, Unavailable
 from base.offload import Pool
-from raft.contract import Applied, RaftConfig, StateMachine
 from raft.core.membership import AddLearner, Change, Membership, Promote, Remove, UpdateAddr
 from raft.core.messages import NOBODY, Entry, EntryKind, Message, Ready, Snapshot, Stored, first_member
 from raft.core.raft import Raft
 from raft.errors import LeadershipLost, LogRolledBack, NotLeader, fail
-from raft.figures import Figures
+from raft.interfaces import Applied, RaftConfig, StateMachine
+from raft.metrics import Figures
 from raft.reads import ReadPoints
 from raft.status import LeadershipChange, Member, Status, leadership_of, status_of
-from raft.storage.contract import Storage
-from raft.transport.contract import Transport
+from raft.storage.interfaces import Storage
+from raft.transport.interfaces import Transport
 
 if TYPE_CHECKING:
     from random import Random

@@ -10,7 +10,7 @@ from __future__ import annotations
 from raft.core.membership import Membership, decode, encode
 from raft.core.messages import Entry, EntryKind, HardState, Stored
 from raft.errors import StorageCorrupt
-from raft.storage.contract import Storage
+from raft.storage.interfaces import Storage
 
 
 def found_anew(storage: Storage, addr: str) -> None:

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 import grpc
 
 from api.errors import Unavailable
-from api.rpc.faults import Silent, from_rpc
+from api.rpc.errors import Silent, from_rpc
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method
 
 Req = TypeVar("Req")

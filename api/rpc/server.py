@@ -15,7 +15,7 @@ from cryptography.x509.oid import NameOID
 
 from api import errors
 from api.rpc import wakeups
-from api.rpc.faults import to_status
+from api.rpc.errors import to_status
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method, Shape
 
 log = logging.getLogger(__name__)

@@ -33,7 +33,7 @@ from api.types.dispatch import (
     UpdateTaskStatusResponse,
 )
 from api.types.logs import LogsMessage, LogsPublish, LogsTaken, LogsWanted
-from api.types.visits import VisitGive, VisitGiven, VisitTake, VisitTaken
+from api.types.tunnel import VisitGive, VisitGiven, VisitTake, VisitTaken
 
 WORKER: Final = "swarm-worker"
 MANAGER: Final = "swarm-manager"

@@ -17,15 +17,15 @@ from aiohttp import web
 from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
-from api.server import browsers
+from api.server import origins
 from api.server.authorization import Gate, answer_authorized, authorized
 from api.server.connection import Connection, ConnectionServer
 from api.server.errormap import status_of, words_of
+from api.server.hijack import Taken
 from api.server.http import Route, version_of
-from api.server.keys import HEADERS, HIJACKED, STREAMING, VERSION
-from api.server.raw import Taken
+from api.server.requestkeys import HEADERS, HIJACKED, STREAMING, VERSION
 from api.wire import versions
-from base import disk
+from base import diskerrors
 from base.supervise import TaskOwner
 
 log = logging.getLogger(__name__)
@@ -97,7 +97,7 @@ class App:
         Args:
             cors_headers: the origin whose pages may use the API.
             names: this machine's names.
-            strict: without TLS, clients have to use one of them (`browsers.py`).
+            strict: without TLS, clients have to use one of them (`origins.py`).
         """
         self._router = Router(routes)
         self._headers = {
@@ -212,7 +212,7 @@ class App:
         if transport is None or isinstance(transport.get_extra_info("sockname"), str | bytes):
             return  # a unix socket
         strict = self._strict and transport.get_extra_info("ssl_object") is None
-        refused = browsers.refusal(request.headers, allowed=self._origin, names=self._names, strict=strict)
+        refused = origins.refusal(request.headers, allowed=self._origin, names=self._names, strict=strict)
         if refused:
             raise errors.Forbidden(refused)
 
@@ -230,8 +230,8 @@ class App:
 
     def _failed(self, request: web.Request, error: Exception) -> web.StreamResponse:
         status = status_of(error, version_of(request))
-        if disk.fails(error):
-            error = errors.Internal(disk.told(error))
+        if diskerrors.fails(error):
+            error = errors.Internal(diskerrors.told(error))
         if isinstance(error, errors.ShoalError):
             message = words_of(error, version_of(request))
         else:

@@ -12,7 +12,7 @@ from typing import Protocol
 from aiohttp import web
 
 from api.server.http import Route, read_body
-from api.server.keys import BODY
+from api.server.requestkeys import BODY
 from api.types.base import Api
 
 JSON = "application/json"

@@ -13,10 +13,10 @@ from typing import Protocol
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
-from api.types.payload import Config, Kind, PayloadSpec, Secret
-from api.types.picture import Trouble
+from api.types.overview import Trouble
+from api.types.secret import Config, Kind, PayloadSpec, Secret
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.visits import VisitStream
+from api.types.tunnel import VisitStream
 
 NOT_A_MANAGER = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm '

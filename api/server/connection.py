@@ -1,7 +1,7 @@
 """A client connection: aiohttp's HTTP/1.1 handler, taught to hand the connection over to a stream.
 
 The hard part of hijacking are the bytes that a client sends right behind its request. Between two requests, bytes are
-held until a whole head is here (`api.wire.head`). If this request takes the connection over, its own bytes go to the
+held until a whole head is here (`api.wire.hijack`). If this request takes the connection over, its own bytes go to the
 parser and the rest waits in `held` until `RawStream` takes the transport.
 
 This leans on aiohttp's RequestHandler (`data_received`, `eof_received`, `_messages`); the dependency's range is narrow,
@@ -18,7 +18,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web_protocol import RequestHandler
 
-from api.wire import head
+from api.wire import hijack
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +54,7 @@ class Connection(RequestHandler):
             super().data_received(data)
         elif self._head or (self.between_requests and data):
             self._head += data
-            if head.complete(self._head) or head.begins_no_request(self._head):
+            if hijack.complete(self._head) or hijack.begins_no_request(self._head):
                 self._at_head()
         else:
             self._feed(data)
@@ -74,7 +74,7 @@ class Connection(RequestHandler):
 
     def _at_head(self) -> None:
         data, self._head = bytes(self._head), bytearray()
-        found = head.cut(data)
+        found = hijack.cut(data)
         if found is None:
             self._feed(data)
             return
@@ -91,7 +91,7 @@ class Connection(RequestHandler):
             self._feed(own)
         if rest:
             self._held += rest
-            if len(self._held) > head.HEAD_BYTES_MAX:
+            if len(self._held) > hijack.HEAD_BYTES_MAX:
                 self._pause_transport_reading()
 
     def eof_received(self) -> bool | None:  # type: ignore[override]

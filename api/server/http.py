@@ -12,14 +12,14 @@ from aiohttp import web
 from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.server.connection import Connection
 from api.server.errormap import words_of
-from api.server.keys import BODY, HEADERS, HIJACKED, STREAMING, VERSION
-from api.server.raw import RawStream
+from api.server.hijack import RawStream
+from api.server.requestkeys import BODY, HEADERS, HIJACKED, STREAMING, VERSION
 from api.types import lenient
 from api.types.auth import AuthConfig, decode_auth
 from api.types.since import FIRST, Version
 from api.wire import filters as wire_filters
 from api.wire import versions
-from api.wire.head import UPGRADE_HEADER
+from api.wire.hijack import UPGRADE_HEADER
 from base.text import whole
 
 __all__ = [

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from api.errors import Internal, ShoalError
 from api.server.http import JsonStream, json_stream, raw_stream
-from api.server.keys import HEADERS
+from api.server.requestkeys import HEADERS
 
 Report = Callable[[dict[str, Any]], None]
 Work = Callable[[Report], Awaitable[object]]

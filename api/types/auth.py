@@ -9,7 +9,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types import lenient
-from base.logs import Secret
+from base.logsetup import Secret
 
 
 class AuthConfig(msgspec.Struct, kw_only=True):

@@ -9,10 +9,10 @@ from api.types.base import Record
 from api.types.dataplane import Overlay, OverlayService
 from api.types.logs import LogsOrder
 from api.types.objects import NodeDescription, Task, TaskStatus
-from api.types.payload import Payload
+from api.types.secret import Payload
 from api.types.swarm import NetworkSpec
-from api.types.use import NodeUse, TaskUse
-from api.types.visits import VisitOrder
+from api.types.tunnel import VisitOrder
+from api.types.usage import NodeUse, TaskUse
 
 
 class SessionRequest(Record, frozen=True, kw_only=True):

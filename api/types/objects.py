@@ -10,7 +10,7 @@ import enum
 from typing import Final, NamedTuple
 
 from api.types.base import Record
-from api.types.generic import GenericResource
+from api.types.genericresource import GenericResource
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 
 MISPLACED: Final = "assigned node no longer meets constraints"
@@ -169,7 +169,7 @@ class Node(Record, frozen=True, kw_only=True):
 
 class UpdateStatus(Record, frozen=True, kw_only=True):
     state: str = ""
-    """A word of `manager.phases`."""
+    """A word of `manager.spec.updatestatus`."""
     started_at: int = 0
     completed_at: int = 0
     message: str = ""
@@ -197,7 +197,7 @@ class JobStatus(Record, frozen=True, kw_only=True):
 
 
 class ScalingStep(Record, frozen=True, kw_only=True):
-    """A change of a service's number of tasks by their use (`manager.scaling`)."""
+    """A change of a service's number of tasks by their use (`manager.autoscaler.decide`)."""
 
     at: int
     before: int

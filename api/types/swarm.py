@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from api.types.base import Levels, Spec, Unserved
-from api.types.generic import GenericResource
+from api.types.genericresource import GenericResource
 from api.types.since import since
 from base.clock import NS
 

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from api.types.base import Api
-from api.types.generic import GenericResource
+from api.types.genericresource import GenericResource
 from api.types.since import TERSE, since
 
 SpecBody = dict[str, Any]

@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 
 from api.types.base import Api
-from api.types.generic import GenericResource
+from api.types.genericresource import GenericResource
 from api.types.since import TERSE, since, until
 from api.types.swarm_views import ClusterView
 

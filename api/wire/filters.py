@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
-from base import patterns
+from base import regex
 
 Filters = dict[str, list[str]]
 
@@ -57,7 +57,7 @@ def truth(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
 def matches_text(wanted: Sequence[str], *texts: str) -> bool:
     """Whether a value of `wanted` is one of the texts, or matches in one as a regular expression. Docker's filters for
     names work so."""
-    return any(value in texts or any(patterns.finds(value, text) for text in texts) for value in wanted)
+    return any(value in texts or any(regex.finds(value, text) for text in texts) for value in wanted)
 
 
 def matches_labels(wanted: Sequence[str], labels: Mapping[str, str]) -> bool:

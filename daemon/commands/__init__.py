@@ -28,7 +28,7 @@ COMMANDS = {
     "backup": Command("write this manager's swarm to a sealed file", "backup:run_backup"),
     "restore": Command("bring a swarm back from such a file", "backup:run_restore"),
     "import-docker": Command("take over what a dockerd of this host has", "dockerimport.command:main"),
-    "doctor": Command("check this host and its swarm, and say what is wrong", "doctor:main"),
+    "doctor": Command("check this host and its swarm, and say what is wrong", "doctor.command:main"),
     "recover": Command("list rebuilt records and unknown containers; remove the latter", "recover:main"),
     "open": Command("show what this engine and its swarm do, in a browser", "open:main"),
     "install": Command("make shoald a service of systemd", "install:install"),

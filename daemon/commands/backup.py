@@ -33,19 +33,19 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from api.errors import Conflict, InvalidArgument, NotFound, Unauthorized, Unavailable
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
-from base.twice import aside_name
+from base.mirroredfile import aside_name
+from ca.autolock import FILE as LOCK_FILE
+from ca.autolock import Vault
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
 from ca.tls import channel
-from ca.vault import FILE as LOCK_FILE
-from ca.vault import Vault
 from daemon.commands.unixhttp import UnixConnection
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.hosts import DEFAULT_HOST, split_host
 from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
-from manager.logfiles import LOG_FILE
+from manager.cluster.logfiles import LOG_FILE
+from manager.cluster.raftkeys import FILE as KEYS_FILE
 from manager.manager import CERTIFICATES
-from manager.raftkeys import FILE as KEYS_FILE
 from manager.recovery import addresses, check_log, found_anew
 
 MAGIC = b"SHOALBK1"

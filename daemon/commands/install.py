@@ -14,7 +14,7 @@ from importlib import resources
 from pathlib import Path
 
 from api.errors import Conflict, Internal, InvalidArgument, Unavailable
-from daemon.commands import clearing
+from daemon.commands import cleanup
 from worker.engine.networks.kernel import nft
 
 UNITS = ("shoald.service", "shoald.socket")
@@ -39,7 +39,7 @@ def install(words: Sequence[str]) -> str:
     )
     given = parser.parse_args(list(words))
     _need_systemd()
-    _need_programs(clearing.settings().runtime)
+    _need_programs(cleanup.settings().runtime)
     if given.docker_socket:
         _need_free(DOCKER_SOCKET)
     program = Path(sys.argv[0]).resolve()
@@ -75,9 +75,9 @@ def uninstall(words: Sequence[str]) -> str:
     )
     given = parser.parse_args(list(words))
     _need_systemd()
-    config = clearing.settings()
+    config = cleanup.settings()
     if given.purge:
-        clearing.end_containers(config)
+        cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
         _run("systemctl", "disable", "--now", *installed)
     for path in (DROP_IN, *(DIRECTORY / unit for unit in UNITS)):
@@ -86,12 +86,12 @@ def uninstall(words: Sequence[str]) -> str:
         DROP_IN.parent.rmdir()
     _run("systemctl", "daemon-reload")
     done = "shoald is stopped, and its service removed."
-    if clearing.containers_run(config):
+    if cleanup.containers_run(config):
         done += " Containers that run now run on until they end."
     else:
-        clearing.clear_host(config)
+        cleanup.clear_host(config)
     if given.purge:
-        clearing.remove_data(config)
+        cleanup.remove_data(config)
         return f"{done} All data in {config.data_root} is removed."
     return f"{done}\nImages, volumes and containers are still in {config.data_root}: a later installation uses them."
 

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, Unavailable
-from base import logs, privileges
+from base import logsetup, privileges
 from daemon.commands.unixhttp import UnixConnection
 from daemon.hosts import DEFAULT_HOST, split_host
 
@@ -48,7 +48,7 @@ def main(words: Sequence[str]) -> str:
         found = _ask(path, "POST", "/ui/keys", {"User": user})
         return link(found["Address"], found["Key"])
     _ask(path, "GET", "/version")
-    logs.set_up("info")
+    logsetup.set_up("info")
     try:
         listener = socket.create_server((ADDRESS, given.port))
     except (OSError, OverflowError) as error:
@@ -80,7 +80,7 @@ def _ask(path: str, method: str, place: str, body: dict[str, str] | None = None)
 
 
 async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bool) -> None:
-    from daemon.ui.desk import Desk  # late: `--key` and `--help` do without
+    from daemon.ui.backend import Desk  # late: `--key` and `--help` do without
     from daemon.ui.server import Page, read_files
 
     importlib.import_module("encodings.idna")  # the last late import: files of other users can't be read any more

@@ -1,6 +1,6 @@
 """`shoald plan -c compose.yaml STACK`: the changes of a `docker stack deploy`, before it runs.
 
-The docker CLI itself runs, against a socket that makes no change (`rehearsal.py`), so the report is the CLI's own plan.
+The docker CLI itself runs, against a socket that makes no change (`dryrun.py`), so the report is the CLI's own plan.
 Services are compared as the managers compare them.
 """
 
@@ -21,12 +21,12 @@ import msgspec
 from api.errors import InvalidArgument, Unavailable
 from api.types import lenient
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
-from daemon.commands.rehearsal import Rehearsal, Wish
+from daemon.commands.dryrun import Rehearsal, Wish
 from daemon.commands.unixhttp import UnixConnection
 from daemon.hosts import DEFAULT_HOST, split_host
 from daemon.stackcli import stack
+from manager.autoscaler.decide import counted
 from manager.controlapi.validate import service_spec
-from manager.scaling import counted
 
 SHOWN_MAX = 100
 """Characters of a value; longer values are cut."""

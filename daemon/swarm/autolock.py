@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from ca.vault import Vault
-from manager import archive
+from ca.autolock import Vault
+from manager import logarchive
 from manager.manager import Manager
 
 
@@ -42,7 +42,7 @@ class Autolock:
             if self._vault.lock(unlock_key) or not self._applied:
                 self._save_identity()
                 reseal()
-                archive.reseal(self._directory, self._vault)
+                logarchive.reseal(self._directory, self._vault)
         elif self._vault.there:
             self._vault.release()
             reseal()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from api.server.views import cluster_info
+from api.server.convert.swarm import cluster_info
 from api.types.system import RemoteManager, SwarmInfo
 from base.hostport import host_of
 from ca.rotation import signers

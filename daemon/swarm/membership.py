@@ -24,25 +24,25 @@ from base.clock import Clock
 from base.supervise import TaskOwner
 from base.undumpable import leave_no_core
 from ca import client
+from ca.autolock import Vault
 from ca.certificates import read_root
 from ca.identity import Identity
-from ca.vault import Vault
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.swarm import state as files
 from daemon.swarm.addresses import addressed, interface_addresses, resolve_remote
 from daemon.swarm.info import swarm_info
 from daemon.swarm.node import SwarmMember
-from daemon.swarm.returning import completed, found_again
+from daemon.swarm.restore import completed, found_again
 from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
 from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
-from manager import archive
-from manager.founding import found
+from manager import logarchive
+from manager.cluster.bootstrap import found
+from manager.events import Tell
 from manager.manager import Manager
 from manager.recovery import found_anew
-from manager.telling import Tell
 from worker.agent.agent import Agent
-from worker.agent.clocks import ClockSeen
+from worker.agent.clockskew import ClockSeen
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -364,7 +364,7 @@ class Membership:
                 log.warning("left without the other managers' consent error=%s", str(error) or "no answer in time")
 
     def _wipe(self, *, keep_logs: bool = True) -> None:
-        files.remove(self._directory, archive.move_out if keep_logs else None)
+        files.remove(self._directory, logarchive.move_out if keep_logs else None)
         self._vault.remove()
 
 

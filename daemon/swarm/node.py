@@ -21,14 +21,14 @@ import msgspec
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
-from base import disk
+from base import diskerrors
 from base.clock import Clock
 from base.supervise import TaskOwner, cancel_and_wait
 from ca import client
+from ca.autolock import Vault
 from ca.identity import Identity, IdentityStore, blocks
 from ca.renewer import Renewer
 from ca.tls import channel
-from ca.vault import Vault
 from daemon.swarm.addresses import interface_addresses, way_home
 from daemon.swarm.autolock import Autolock
 from daemon.swarm.clockcheck import clock_fault
@@ -36,13 +36,13 @@ from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
-from manager.founding import Founding
+from manager.cluster.bootstrap import Founding
+from manager.events import Tell, tell_changes, tell_leaders, tell_reachability
 from manager.manager import Manager, ManagerConfig
 from manager.recovery import fault_of_log, lay_log_aside, retire_log
-from manager.telling import Tell, tell_changes, tell_leaders, tell_reachability
 from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
-from worker.agent.use import HostUse
+from worker.agent.hoststats import HostUse
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -186,7 +186,7 @@ class SwarmMember:
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
         this node is a worker."""
-        trouble = await asyncio.to_thread(disk.refuses, self._directory, ROOM_BYTES)
+        trouble = await asyncio.to_thread(diskerrors.refuses, self._directory, ROOM_BYTES)
         if trouble:
             self._without_disk(trouble)
         return bool(trouble)
@@ -197,7 +197,7 @@ class SwarmMember:
         self._owner.spawn(self._await_disk(), name="disk")
 
     async def _await_disk(self) -> None:
-        while await asyncio.to_thread(disk.refuses, self._directory, ROOM_BYTES):
+        while await asyncio.to_thread(diskerrors.refuses, self._directory, ROOM_BYTES):
             await asyncio.sleep(DISK_RETRY_S)
         if fault := await self._fault_of_log():
             self._do_without_log(fault)
@@ -410,8 +410,8 @@ class SwarmMember:
                 log.error("the manager ended error=%s", error)
             self.error, failure = error.message, error
         except Exception as error:
-            if disk.fails(error):
-                self._without_disk(disk.told(error))
+            if diskerrors.fails(error):
+                self._without_disk(diskerrors.told(error))
             else:
                 log.critical("the manager broke", exc_info=error)
                 self.error = f"the manager stopped: {error}"

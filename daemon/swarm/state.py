@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from base.files import sync_directory, write_durably
-from base.twice import Twice, set_aside
+from base.atomicfile import sync_directory, write_durably
+from base.mirroredfile import Twice, set_aside
 
 log = logging.getLogger(__name__)
 

@@ -16,14 +16,14 @@ from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.objects import NodeDescription
 from api.types.system import SwarmInfo
 from base.clock import Clock
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.swarm.state import is_member
 
 if TYPE_CHECKING:
     from daemon.swarm.membership import Membership
+    from manager.events import Tell
     from manager.manager import Manager
-    from manager.telling import Tell
-    from worker.agent.clocks import ClockSeen
+    from worker.agent.clockskew import ClockSeen
     from worker.exec.controller import TaskEngine
 
 

@@ -1,4 +1,4 @@
-"""The page's web server: static files, and the browsers' requests, which it passes on to the desk (`desk.py`).
+"""The page's web server: static files, and the browsers' requests, which it passes on to the desk (`backend.py`).
 
 Scripts of other websites get no access. Browsers send the session cookie to this page only. Every request except those
 for files needs a header that only scripts of the same origin can send. The API's own rules for browsers apply as well.
@@ -21,16 +21,16 @@ from aiohttp import WSMsgType, web
 from api.errors import Forbidden, NotFound, Unavailable
 from api.server.app import App
 from api.server.http import Route, read_body, read_json
-from api.server.keys import HEADERS, STREAMING
+from api.server.requestkeys import HEADERS, STREAMING
 from api.types.base import Api
-from base.line import Line
+from base.ipc.channel import Line
 from base.supervise import alongside
 from daemon.ui import wire
 from daemon.ui.wire import Asked, Head
 
 HEADER = "X-Shoal-Page"
 """The page's script sends this header. Scripts of another origin would need permission (CORS), which is never given."""
-FILES = Path(__file__).parent / "page"
+FILES = Path(__file__).parent / "static"
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 SAFE = {
     "Cache-Control": "no-store",

@@ -24,7 +24,7 @@ from base.offload import Pool
 from daemon.commands.plan import rehearsed, told
 from daemon.stackcli import stack
 from daemon.ui.daemonapi import DaemonApi
-from manager.controlapi.payloads import DATA_BYTES, NAME_LENGTH_MAX
+from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 
 NAMESPACE = "com.docker.stack.namespace"
 SOURCE = "shoal.stack.file"

@@ -8,7 +8,7 @@ import contextlib
 import re
 
 from api.errors import Upstream
-from base.line import Line
+from base.ipc.channel import Line
 from base.supervise import alongside
 from daemon.ui.daemonapi import DaemonApi
 

@@ -18,8 +18,8 @@ from api.types.objects import Endpoint, Guest, NetworkAttachment, Node, Service,
 from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
 from api.wire.pools import address_pools
-from manager import networks6
-from manager.driveroptions import VNI_MAX, chosen_vni
+from manager.spec import networks6
+from manager.spec.driveroptions import VNI_MAX, chosen_vni
 
 DEFAULT_POOLS = address_pools(Wire())
 VNI_MIN = 256

@@ -15,22 +15,22 @@ from api.errors import ShoalError
 from api.types.levels import Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Cluster, Guest, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
-from api.types.payload import Config, Kind, PayloadSpec, Secret
-from api.types.picture import Trouble
+from api.types.overview import Trouble
+from api.types.secret import Config, Kind, PayloadSpec, Secret
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.visits import VisitStream
+from api.types.tunnel import VisitStream
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
-from manager.controlapi import payloads
+from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
-from manager.controlapi.upgrading import check_level
-from manager.controlapi.waiting import waiting
-from manager.servicelabels import needed
+from manager.controlapi.pendingreasons import waiting
+from manager.cron.schedule import next_run
+from manager.labels.validate import needed
 from manager.store.store import Store
 from manager.store.view import View
-from manager.timetable import next_run
 
 
 class Leader(Protocol):
@@ -222,10 +222,10 @@ class Control:
     # --- secrets and configs ------------------------------------------------------------------------------------
 
     async def list_payloads(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]:
-        return payloads.select(await self._view(), kind, filters)
+        return secrets.select(await self._view(), kind, filters)
 
     async def get_payload(self, kind: Kind, ref: str) -> Secret | Config:
-        return payloads.find(await self._view(), kind, ref)
+        return secrets.find(await self._view(), kind, ref)
 
     async def create_payload(self, kind: Kind, spec: PayloadSpec) -> str:
         self._check_level(Need(1, f"{kind}s"))
@@ -251,7 +251,7 @@ class Control:
 
     @asynccontextmanager
     async def visit(self, ref: str) -> AsyncIterator[tuple[str, VisitStream]]:
-        """A task's container by its id, and a connection to its engine's API, as `manager.visits.Visits.open`."""
+        """A task's container by its id, and a connection to its engine's API, as `manager.tunnels.Visits.open`."""
         view = await self._view()
         task = find_task(view, ref)
         async with self._visits.open(view, task) as visit:
@@ -260,11 +260,11 @@ class Control:
     # --- the whole swarm ----------------------------------------------------------------------------------------
 
     def picture(self) -> AsyncGenerator[bytes, None]:
-        """As `manager.picture.Pictures.read`."""
+        """As `manager.overview.watch.Pictures.read`."""
         return self._pictures.read()
 
     async def troubles(self) -> list[Trouble]:
-        """As `manager.picture.Pictures.judge`."""
+        """As `manager.overview.watch.Pictures.judge`."""
         return await self._pictures.judge()
 
 

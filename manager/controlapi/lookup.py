@@ -12,7 +12,7 @@ from api.errors import InvalidArgument, NotFound
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire.filters import has_label
 from base.ids import with_prefix
-from manager.alike import alike
+from manager.spec.specequal import alike
 from manager.store.view import View
 
 

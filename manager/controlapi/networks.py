@@ -16,10 +16,10 @@ from api.types.objects import Guest, Service, SwarmNetwork, Task, TaskState
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from api.wire import nodenetworks
 from api.wire.ipam import make_subnet
-from manager import networks6
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
-from manager.driveroptions import chosen_vni
+from manager.spec import networks6
+from manager.spec.driveroptions import chosen_vni
 from manager.store.view import View
 
 OVERLAY = "overlay"

@@ -35,9 +35,9 @@ from api.types.swarm import (
     UpdateConfig,
 )
 from base.clock import NS
-from manager import constraints
-from manager.labels import moves_a_minute
-from manager.servicelabels import check_labels
+from manager.labels.definitions import moves_a_minute
+from manager.labels.validate import check_labels
+from manager.spec import constraints
 
 S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63
@@ -63,7 +63,7 @@ def service_spec(spec: ServiceSpec) -> ServiceSpec:
     """The spec in canonical form; raises its fault.
 
     Canonical: an empty word is the default's, and each value is in the place where clients look. Absent parts stay
-    absent (`manager.alike`).
+    absent (`manager.spec.specequal`).
     """
     _name(spec.name)
     spec = msgspec.structs.replace(

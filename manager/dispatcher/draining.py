@@ -16,7 +16,7 @@ from collections.abc import Iterable
 import msgspec
 
 from api.types.objects import Task, TaskState
-from manager.dispatcher.signals import Signal
+from manager.dispatcher.wakeups import Signal
 
 log = logging.getLogger(__name__)
 

@@ -30,10 +30,10 @@ from api.types.objects import (
 from api.wire import publishing, templates
 from base.gotemplate import OPEN
 from base.hostport import host_of
-from manager import networks6
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
-from manager.driveroptions import inner_mtu
-from manager.labels import LOCAL, MESH, PROXY
+from manager.labels.definitions import LOCAL, MESH, PROXY
+from manager.spec import networks6
+from manager.spec.driveroptions import inner_mtu
 from manager.store.memory import Change
 from manager.store.view import View
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from api import errors
-from api.types.use import NodeUse, TaskUse
+from api.types.usage import NodeUse, TaskUse
 from base.ids import swarm_id
-from manager.dispatcher.signals import Signal
+from manager.dispatcher.wakeups import Signal
 
 
 class Session:

@@ -11,7 +11,7 @@ from api import errors
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import NS
-from base.durations import Durations
+from base.histogram import Durations
 from manager.store.store import Batch, Store
 from manager.store.transitions import TRANSITIONS, Component
 

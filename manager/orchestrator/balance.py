@@ -22,18 +22,18 @@ import msgspec
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement, Resources
 from base.clock import NS
-from manager import constraints
-from manager.labels import VOLUMES, moves_a_minute
+from manager.labels.definitions import VOLUMES, moves_a_minute
 from manager.orchestrator.plan import replicas_of
 from manager.orchestrator.slots import is_dirty, slots_of
-from manager.phases import OVER
-from manager.room import occupies, reservations
+from manager.spec import constraints
+from manager.spec.reservations import occupies, reservations
+from manager.spec.updatestatus import OVER
 
 MINUTE_NS: Final = 60 * NS
 FAILED_LATELY_NS: Final = 5 * MINUTE_NS
 """A node with such a recent failure of the service's task is no place to move to."""
 LOST: Final = "the container ended while the daemon was away"
-"""The end of a task's error if its node lost power (worker/engine/containers/life/restore.py). Such an error says
+"""The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py). Such an error says
 nothing of how tasks fare on that node."""
 
 

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 from api.types.objects import Task, TaskState
 from api.types.swarm import ReplicatedJob
-from manager import timetable
+from manager.cron import schedule as cron
 from manager.orchestrator.restart import stopped
 from manager.orchestrator.slots import Context, Slot, SlotPlan, end, plan_slot, settled, slots_of, takes_each
 
@@ -57,7 +57,7 @@ def _key(task: Task) -> str:
 def _over(context: Context, task: Task, replicated: ReplicatedJob | None) -> SlotPlan:
     """A task of an earlier iteration. As with dockerd, an ended task of a replicated job stays in the history of its
     slot, and all others go. With a timetable all stay: users look for runs that were replaced."""
-    scheduled = timetable.of_labels(context.service.spec.labels) is not None
+    scheduled = cron.of_labels(context.service.spec.labels) is not None
     if replicated is not None:
         remembered = task.slot <= (replicated.total_completions or 0)
     else:

@@ -12,11 +12,11 @@ from base.clock import NS
 from base.ids import swarm_id
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
-from manager.pace import Pace
-from manager.phases import starts_first, under_way
+from manager.spec.updatestatus import starts_first, under_way
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.throttle import Pace
 
 log = logging.getLogger(__name__)
 

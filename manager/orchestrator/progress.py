@@ -7,10 +7,10 @@ from collections.abc import Sequence
 import msgspec
 
 from api.types.objects import Service, Task, TaskState
-from manager import phases
 from manager.orchestrator.slots import is_dirty
+from manager.spec import updatestatus
 
-TOLD = phases.UNDER_WAY | phases.PAUSES
+TOLD = updatestatus.UNDER_WAY | updatestatus.PAUSES
 
 
 class Progress(msgspec.Struct, frozen=True):

@@ -16,11 +16,11 @@ import msgspec
 from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
 from base.clock import NS
-from manager import constraints
-from manager.alike import alike
-from manager.labels import VOLUMES
+from manager.labels.definitions import VOLUMES
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
-from manager.phases import PAUSES, proof_ns, starts_first
+from manager.spec import constraints
+from manager.spec.specequal import alike
+from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
 
 STEADY_NS: Final = 30 * NS
 

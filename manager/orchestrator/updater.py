@@ -13,9 +13,10 @@ import msgspec
 
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
-from manager import canary, phases
+from manager.labels import canary
 from manager.orchestrator.restart import SELF_ENDED
 from manager.orchestrator.slots import Context, Slot, is_dirty, is_outdated, settled, standing
+from manager.spec import updatestatus
 
 
 class UpdatePlan(msgspec.Struct, frozen=True):
@@ -33,15 +34,15 @@ def plan_update(context: Context, slots: dict[str, Slot]) -> UpdatePlan:
     service = context.service
     status = service.update_status
     dirty = [key for key, slot in slots.items() if is_outdated(context, slot)]
-    if status is not None and status.state not in phases.UNDER_WAY:
+    if status is not None and status.state not in updatestatus.UNDER_WAY:
         # The update of a global service passes over paused nodes. Such a node catches up when it is active again.
-        late = dirty if status.state in phases.OVER and service.spec.mode.global_ is not None else ()
+        late = dirty if status.state in updatestatus.OVER and service.spec.mode.global_ is not None else ()
         return UpdatePlan(frozenset(late), status)
     if status is None:
         if not dirty:
             return UpdatePlan(frozenset(), None)
-        status = UpdateStatus(state=phases.UPDATING, started_at=context.now, message="update in progress")
-    config, trial = phases.rules(service), canary.limit(service)
+        status = UpdateStatus(state=updatestatus.UPDATING, started_at=context.now, message="update in progress")
+    config, trial = updatestatus.rules(service), canary.limit(service)
     strict = config if trial is None else canary.rules(config)
     if strict.failure_action != "continue":
         ended = [task for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
@@ -61,7 +62,7 @@ def _held(context: Context, slots: Mapping[str, Slot], plan: UpdatePlan, trial: 
     new = sum(task is not None and not is_dirty(task, context.service) for task in present)
     may = frozenset([key for key in slots if key in plan.may_update][: max(trial - new, 0)])
     status = plan.status
-    if status is not None and status.state == phases.UPDATING and new >= trial:
+    if status is not None and status.state == updatestatus.UPDATING and new >= trial:
         message = canary.waiting(new, len(slots))
         status = msgspec.structs.replace(status, message=message)
     return UpdatePlan(may, status, plan.wake_at)
@@ -69,17 +70,19 @@ def _held(context: Context, slots: Mapping[str, Slot], plan: UpdatePlan, trial: 
 
 def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateConfig) -> UpdatePlan:
     why = f"due to failure or early termination of task {task.id}"
-    if status.state == phases.ROLLING_BACK:
+    if status.state == updatestatus.ROLLING_BACK:
         # In dockerd's words. Only a rollback that would have to be rolled back is called by its name.
         what = "rollback" if config.failure_action == "rollback" else "update"
         paused = UpdateStatus(
-            state=phases.ROLLBACK_PAUSED, started_at=status.started_at, message=f"{what} paused {why}"
+            state=updatestatus.ROLLBACK_PAUSED, started_at=status.started_at, message=f"{what} paused {why}"
         )
         return UpdatePlan(frozenset(), paused)
     if config.failure_action == "rollback" and context.service.previous_spec is not None:
-        back = UpdateStatus(state=phases.ROLLING_BACK, started_at=context.now, message=f"update rolled back {why}")
+        back = UpdateStatus(
+            state=updatestatus.ROLLING_BACK, started_at=context.now, message=f"update rolled back {why}"
+        )
         return UpdatePlan(frozenset(), back, roll_back=True)
-    paused = UpdateStatus(state=phases.PAUSED, started_at=status.started_at, message=f"update paused {why}")
+    paused = UpdateStatus(state=updatestatus.PAUSED, started_at=status.started_at, message=f"update paused {why}")
     return UpdatePlan(frozenset(), paused)
 
 
@@ -87,7 +90,7 @@ def _advance(
     context: Context, slots: dict[str, Slot], dirty: Sequence[str], status: UpdateStatus, config: UpdateConfig
 ) -> UpdatePlan:
     busy, wake_at = 0, None
-    proof = phases.proof_ns(context.service) if phases.starts_first(context.service) else 0
+    proof = updatestatus.proof_ns(context.service) if updatestatus.starts_first(context.service) else 0
     watched = max(config.monitor, proof)
     for slot in slots.values():
         until = _busy_until(context, slot, status, config.delay if dirty else watched)
@@ -95,9 +98,9 @@ def _advance(
             busy += 1
             wake_at = until if wake_at is None or (until is not None and until < wake_at) else wake_at
     if not dirty and not busy:
-        back = status.state == phases.ROLLING_BACK
+        back = status.state == updatestatus.ROLLING_BACK
         done = UpdateStatus(
-            state=phases.ROLLED_BACK if back else phases.COMPLETED,
+            state=updatestatus.ROLLED_BACK if back else updatestatus.COMPLETED,
             started_at=status.started_at,
             completed_at=context.now,
             message="rollback completed" if back else "update completed",

@@ -19,12 +19,12 @@ import msgspec
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from base.clock import NS
-from base.disk import NO_ROOM
-from manager import constraints
-from manager.labels import STAY, VOLUMES
-from manager.room import occupies, reservations
+from base.diskerrors import NO_ROOM
+from manager.labels.definitions import STAY, VOLUMES
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
-from manager.stock import Stock
+from manager.spec import constraints
+from manager.spec.genericresources import Stock
+from manager.spec.reservations import occupies, reservations
 
 FAILURES_MAX = 3
 """A node is avoided after so many recent failures of tasks with the service's present spec. The task history is long

@@ -10,10 +10,10 @@ import msgspec
 from api.types.levels import IPV6_LEVEL, JOBS_LEVEL, NODE_NETWORKS_LEVEL, PLACES_LEVEL, need
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.wire import publishing, runoptions
-from api.wire.machines import architecture_of
-from manager import constraints
-from manager.room import reservations
-from manager.stock import Stock
+from api.wire.architectures import architecture_of
+from manager.spec import constraints
+from manager.spec.genericresources import Stock
+from manager.spec.reservations import reservations
 from manager.store.tables import slot_key
 
 Port = tuple[str, int]

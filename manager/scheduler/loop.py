@@ -10,13 +10,13 @@ import msgspec
 
 from api.types.objects import Node, Task, TaskState
 from api.wire import publishing
-from manager import order
-from manager.pace import Pace
+from manager.labels import dependson
 from manager.scheduler.decide import Decision, decide
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
+from manager.throttle import Pace
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -59,7 +59,7 @@ class Scheduler:
         if not pending:
             self._held = False
             return []
-        waits = [(task, order.hindrance(view, task)) for task in pending]
+        waits = [(task, dependson.hindrance(view, task)) for task in pending]
         held = [Decision(task, "", reason) for task, reason in waits if reason]
         self._held = bool(held)
         free = [task for task, reason in waits if not reason]

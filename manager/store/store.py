@@ -2,7 +2,7 @@
 
 Order of a write: decide on the state after all earlier writes → propose → committed on a majority → applied → the
 caller goes on. Transactions don't wait for each other: a transaction is decided while others are on their way (see
-ahead.py), each is a log entry of its own, and Raft takes them along together. Nobody may be told of a state that never
+pending.py), each is a log entry of its own, and Raft takes them along together. Nobody may be told of a state that never
 came to be. So a transaction decided on unfinished ones has its outcome only after theirs.
 """
 
@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 
 from api import errors
 from base.clock import Clock
-from manager.store.ahead import Ahead
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
+from manager.store.pending import Ahead
 from manager.store.proposer import Applied, Proposer
 from manager.store.tables import TABLE_OF, StoreObject, encode
 from manager.store.transitions import Component

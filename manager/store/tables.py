@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from api.types.objects import Cluster, Guest, Node, Service, SwarmNetwork, Task
-from api.types.payload import Config, Secret
+from api.types.secret import Config, Secret
 
 StoreObject: TypeAlias = Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Guest
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from api.types.objects import Cluster, Guest, Node, Service, SwarmNetwork, Task, TaskState
-from api.types.payload import Config, Kind, Secret
+from api.types.secret import Config, Kind, Secret
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 

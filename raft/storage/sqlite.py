@@ -3,7 +3,7 @@
 Invariants: `save` returns after its content is on disk. Each record carries a checksum over its index and content, and
 the state record names the last index, so a flipped bit, a lost row and a lost tail are all found by loading. Corruption
 is reported, never cut off: the member may have voted or acknowledged by these records. Entries and snapshots are sealed
-(raft/storage/seal.py), each bound to its place; the checksum is over the sealed bytes.
+(raft/storage/encryption.py), each bound to its place; the checksum is over the sealed bytes.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ import msgspec
 
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored
 from raft.errors import StorageCorrupt
-from raft.storage.mark import Mark, MarkFile
-from raft.storage.seal import Plain, Sealer
+from raft.storage.encryption import Plain, Sealer
+from raft.storage.highwater import Mark, MarkFile
 
 T = TypeVar("T")
 FORMAT = 2
@@ -49,7 +49,7 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
     base_term: int = 0
     last_index: int = 0
     writes: int = 0
-    """Number of transactions, as in the mark beside the log (raft/storage/mark.py); 0 after a write by an older
+    """Number of transactions, as in the mark beside the log (raft/storage/highwater.py); 0 after a write by an older
     release."""
 
 
@@ -67,7 +67,7 @@ def _sum(*parts: object) -> bytes:
 
 
 class SqliteStorage:
-    """A member's log in a single file. Satisfies `raft.storage.contract.Storage`; used by a single thread at a time."""
+    """A member's log in a single file. Satisfies `raft.storage.interfaces.Storage`; used by a single thread at a time."""
 
     def __init__(self, path: Path, sealer: Sealer | None = None) -> None:
         """Open or make the file (its folder must exist). Raises StorageCorrupt for any other kind of file.

@@ -20,7 +20,7 @@ from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from base.supervise import TaskOwner
 from raft.core.messages import InstallSnapshot, Message
-from raft.transport.contract import TransportEvents
+from raft.transport.interfaces import TransportEvents
 from raft.transport.link import ChannelFactory, Link
 from raft.transport.methods import MESSAGES, SNAPSHOT, SNAPSHOT_BYTES_MAX, Ack, Envelope, SnapshotChunk
 from raft.transport.presence import Presence
@@ -31,7 +31,7 @@ HINTS_MAX = 64
 
 
 class GrpcTransport:
-    """Satisfies `raft.transport.contract.Transport`."""
+    """Satisfies `raft.transport.interfaces.Transport`."""
 
     def __init__(
         self,

@@ -18,7 +18,7 @@ import msgspec
 
 from base.supervise import TaskOwner
 from raft.core.messages import InstallSnapshot, Message
-from raft.transport.contract import TransportEvents
+from raft.transport.interfaces import TransportEvents
 from raft.transport.methods import (
     CHUNK_BYTES,
     ENVELOPE_BYTES,

@@ -77,7 +77,7 @@ def wait_told(lab: Lab, host: str, target: str = "127.0.0.1", timeout_s: float =
 
 def relays(lab: Lab, host: str) -> list[int]:
     """Pids of the relays of a host, as seen inside."""
-    return [int(pid) for pid in lab.run(host, "pgrep", "-f", "relay/program.py").stdout.split()]
+    return [int(pid) for pid in lab.run(host, "pgrep", "-f", "proxy/main.py").stdout.split()]
 
 
 def test_the_server_learns_the_client_s_address_through_every_node(swarm_lab: Lab) -> None:

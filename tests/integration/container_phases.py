@@ -16,7 +16,7 @@ from api.types.container import CreateBody, HostConfig, LogConfig, RestartPolicy
 from api.types.stream import LogOptions
 from api.wire.stdcopy import Deframer
 from base.clock import SystemClock
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.engine import Engine
 from worker.engine.containers.engine import Containers
 from worker.engine.syscalls.mountns import enter_private_mount_namespace

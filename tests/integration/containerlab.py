@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from base.ids import hex_id
-from worker.engine.parts import ContainerPlan, Process, ProcessIO
+from worker.engine.interfaces import ContainerPlan, Process, ProcessIO
 from worker.engine.runtime import host, spec
 from worker.engine.runtime.runtime import MonitorRuntime
 from worker.engine.syscalls.mountns import enter_private_mount_namespace

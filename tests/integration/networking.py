@@ -17,9 +17,9 @@ from pyroute2 import IPRoute
 
 from api.types.endpoint import PortBinding
 from worker.engine.database.records import Records
+from worker.engine.interfaces import NetworkRequest, Sandbox
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
-from worker.engine.parts import NetworkRequest, Sandbox
 from worker.engine.syscalls import netns
 
 
@@ -51,10 +51,7 @@ def relays() -> list[int]:
     here, found = os.stat("/proc/thread-self/ns/net").st_ino, []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if (
-                b"/relay/program.py" in (process / "cmdline").read_bytes()
-                and (process / "ns/net").stat().st_ino == here
-            ):
+            if b"/proxy/main.py" in (process / "cmdline").read_bytes() and (process / "ns/net").stat().st_ino == here:
                 found.append(int(process.name))
     return found
 

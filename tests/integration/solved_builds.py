@@ -21,11 +21,11 @@ from api.errors import NotFound
 from api.types.auth import AuthConfig
 from api.types.build import BuildFailed, BuildRequest
 from base.clock import SystemClock
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.engine import Engine
 from tests.unit.registry.server import RegistryServer
 from worker.engine.builder.client import Step
-from worker.engine.registry.caching import Noted, Shelf
+from worker.engine.remotecache.manifest import Noted, Shelf
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 SECRET = "hardly-guessed"

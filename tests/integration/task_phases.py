@@ -19,9 +19,9 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.objects import NetworkAttachment, Task, TaskState, TaskStatus
 from api.types.swarm import ContainerSpec, Mount, TaskSpec
 from base.clock import SystemClock
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.engine import Engine
-from daemon.swarm.tasks import task_engine
+from daemon.swarm.executor import task_engine
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
 from worker.engine.syscalls.mountns import enter_private_mount_namespace

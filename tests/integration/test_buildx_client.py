@@ -36,7 +36,7 @@ from worker.engine.builder.client import Client
 from worker.engine.builder.importing import Importer
 from worker.engine.builder.steps.workspace import Workspace
 from worker.engine.buildkit.engine import BuildKit
-from worker.engine.buildkit.trees import Trees
+from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.images.service import ImageService
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from api.errors import NotSupported
 from api.types.endpoint import PortBinding
 from tests.integration.networking import alone, ask_from, ask_here, controller, echo, relays, request, wire
-from worker.engine.networks import carrying
 from worker.engine.networks.config import NetworkConfig
+from worker.engine.networks.ports import proxy
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root
@@ -97,7 +97,7 @@ def test_the_ports_outlive_the_daemon_and_a_killed_relay(tmp_path: Path) -> None
 
 
 def test_an_idle_relay_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrying, "IDLE_S", 0.1)
+    monkeypatch.setattr(proxy, "IDLE_S", 0.1)
 
     async def body() -> None:
         async with controller(tmp_path) as networks:

@@ -14,8 +14,8 @@ SCRIPT = """
 import asyncio, os, sys
 from pathlib import Path
 from base.offload import Pool
-from worker.engine.containers.root.handed import HandedFile, Handing
-from worker.engine.containers.kit import Layout
+from worker.engine.containers.rootfs.secrets import HandedFile, Handing
+from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.remap import NOT_REMAPPED
 from worker.engine.syscalls import mounts

@@ -18,7 +18,7 @@ from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from lab.paths import TOOLS, tool_environment
 from tests.integration.networking import alone, ask, controller, echo, request, wire
 from worker.engine.networks.controller import NetworkController
-from worker.engine.networks.firewall.passage import OWN
+from worker.engine.networks.firewall.foreignrules import OWN
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.model import OPTION_ICC, OPTION_MASQUERADE, OPTION_SOURCE
 from worker.engine.syscalls import netns

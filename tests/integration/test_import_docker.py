@@ -56,7 +56,7 @@ SEEN = "5:6 4751 2\nrows\nrows\nunnamed\nwritten\n1\nkeeper\nholes\n"
 SHOW = "test -e /a || { touch /v/a /a; chown 5:6 /v/a /a; }; stat -c '%u %g' /v /v/a /a"
 KILLED = """
 import os, signal, sys
-from daemon.commands.dockerimport.telling import Teller
+from daemon.commands.dockerimport.report import Teller
 from daemon.main import main
 
 def count(self, size):

@@ -17,9 +17,9 @@ from api.errors import Conflict, NotSupported
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from tests.integration.networking import alone, ask_from, ask_here, controller, echo, everywhere, links, request, wire
+from worker.engine.interfaces import Sandbox
 from worker.engine.networks.kernel.nft import Context
-from worker.engine.networks.ports import PortInUse
-from worker.engine.parts import Sandbox
+from worker.engine.networks.ports.allocator import PortInUse
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root

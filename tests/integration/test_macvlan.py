@@ -16,9 +16,9 @@ from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
 from tests.integration.networking import Heard, alone, ask, ask_from, controller, echo, links, request
 from worker.engine.database.records import Put, Records
+from worker.engine.interfaces import Sandbox
 from worker.engine.networks.kernel.links import index_of
 from worker.engine.networks.model import SANDBOXES, SandboxRecord
-from worker.engine.parts import Sandbox
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root

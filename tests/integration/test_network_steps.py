@@ -17,15 +17,15 @@ from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import NetworkCreate
 from tests.integration.networking import Heard, alone, controller, links, request
 from worker.engine.database.records import Records
-from worker.engine.networks.answering import Answering
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
+from worker.engine.networks.dns import files
+from worker.engine.networks.dns.resolver import Answering
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.model import GATEWAY_NETWORK, OPTION_ICC, SANDBOXES, SandboxRecord
-from worker.engine.networks.names import files
 from worker.engine.networks.overlay.overlays import Overlays
-from worker.engine.networks.plumbing import Plumbing
+from worker.engine.networks.sandbox.netns import Plumbing
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root

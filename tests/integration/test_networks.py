@@ -36,11 +36,11 @@ from tests.integration.networking import (
     sole_address,
 )
 from worker.engine.database.records import Put, Records
+from worker.engine.interfaces import Sandbox
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import SANDBOXES, SandboxRecord
-from worker.engine.networks.ports import PortInUse
-from worker.engine.parts import Sandbox
+from worker.engine.networks.ports.allocator import PortInUse
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root

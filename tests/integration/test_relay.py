@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from lab.wait import until
-from worker.engine.networks.overlay.relay import relays as program
-from worker.engine.networks.overlay.relay.header import header
-from worker.engine.networks.overlay.relay.relays import Relays
-from worker.engine.networks.overlay.relay.table import Entry
+from worker.engine.networks.proxy import client as program
+from worker.engine.networks.proxy.client import Relays
+from worker.engine.networks.proxy.header import header
+from worker.engine.networks.proxy.table import Entry
 
 pytestmark = pytest.mark.root
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from base.offload import Pool
-from worker.engine.containers.kit import Layout
-from worker.engine.containers.root.rootfs import MAX_BEHIND, Rootfs
+from worker.engine.containers.deps import Layout
+from worker.engine.containers.rootfs.rootfs import MAX_BEHIND, Rootfs
 
 pytestmark = pytest.mark.root
 

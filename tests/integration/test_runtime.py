@@ -22,10 +22,10 @@ from api.errors import Conflict, InvalidArgument, NotFound
 from base.supervise import alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
+from worker.engine.interfaces import ProcessIO
 from worker.engine.logs.following import Follow, read_logs
-from worker.engine.parts import ProcessIO
 from worker.engine.runtime import frames, runtime, spec
-from worker.engine.runtime.peers import MAX_SPILL
+from worker.engine.runtime.clients import MAX_SPILL
 
 pytestmark = pytest.mark.root
 

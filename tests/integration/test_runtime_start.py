@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from worker.engine.runtime import sealed
-from worker.engine.runtime.grace import GracePeriod, own_procs
+from worker.engine.runtime import memfd
+from worker.engine.runtime.cgroupwarmup import GracePeriod, own_procs
 
 pytestmark = pytest.mark.root
 
 
 def test_the_runtime_starts_once_from_its_sealed_copy() -> None:
-    path = sealed.copy("crun")
+    path = memfd.copy("crun")
     fd = int(path.rpartition("/")[2])
     try:
         assert _loads(path, fd) == 1
@@ -35,7 +35,7 @@ def _loads(program: str, fd: int) -> int:
 
 
 def test_nobody_can_write_to_the_sealed_copy() -> None:
-    path = sealed.copy("crun")
+    path = memfd.copy("crun")
     fd = int(path.rpartition("/")[2])
     try:
         with pytest.raises(PermissionError):
@@ -48,14 +48,14 @@ def test_nobody_can_write_to_the_sealed_copy() -> None:
 
 @pytest.mark.parametrize("program", ["no-such-program", "/proc/none/crun"])
 def test_what_cannot_be_copied_is_used_as_it_is(program: str) -> None:
-    assert sealed.copy(program) == program
+    assert memfd.copy(program) == program
 
 
 def test_a_script_is_used_as_it_is(tmp_path: Path) -> None:
     script = tmp_path / "runtime"
     script.write_text("#!/bin/sh\n")
     script.chmod(0o755)
-    assert sealed.copy(str(script)) == str(script)
+    assert memfd.copy(str(script)) == str(script)
 
 
 async def test_the_grace_period_leaves_the_daemon_in_its_cgroup() -> None:

@@ -9,36 +9,37 @@ from collections.abc import Iterator
 from typing import Any
 
 from api import errors
-from api.rpc import faults
+from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
-from base.disk import NO_ROOM
-from ca import certificates, tls, vault
+from base.diskerrors import NO_ROOM
+from ca import autolock, certificates, tls
 from daemon.commands import COMMANDS, backup
-from daemon.commands.diagnosis.findings import Finding
+from daemon.commands.doctor.findings import Finding
 from daemon.swarm import state
 from daemon.ui import wire as ui
-from manager import forward, operations, raftkeys
+from manager import forward, operations
+from manager.cluster import raftkeys
 from manager.store import memory, tables
 from manager.store.transitions import Component
 from raft.core.membership import Membership
-from raft.storage import mark, sqlite
+from raft.storage import highwater, sqlite
 from tests.wirenames import source
 from worker.agent import storage as agent
 from worker.engine.builder.steps import cachemounts
 from worker.engine.containers import model as containers
-from worker.engine.containers.life.execfiles import ExecRecord
-from worker.engine.database import copies, file, late, recovery
+from worker.engine.containers.lifecycle.execfiles import ExecRecord
+from worker.engine.database import file, mirror, recovery, spool
 from worker.engine.images import model as images
 from worker.engine.logs import jsonfile
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.reader import Cursor
 from worker.engine.networks import model as networks
-from worker.engine.networks.names import lookup
+from worker.engine.networks.dns import lookup
 from worker.engine.networks.overlay import esp
-from worker.engine.networks.overlay.relay import channel, program, relays
-from worker.engine.networks.overlay.relay.table import Entry
+from worker.engine.networks.proxy import channel, client, main
+from worker.engine.networks.proxy.table import Entry
 from worker.engine.plugins import model as plugins
 from worker.engine.runtime import frames, monitor, process, zygote_link
 from worker.engine.syscalls import mountns
@@ -75,9 +76,9 @@ FILES_AND_MESSAGES = {
     "raft membership": Membership,
     "raft snapshot": sqlite.Snapshot,
     "raft state": sqlite._State,
-    "record copies mark": copies.Mark,
-    "record copy": copies._File,
-    "records not written": late._File,
+    "record copies mark": mirror.Mark,
+    "record copy": mirror._File,
+    "records not written": spool._File,
     "records recovery": recovery.Recovery,
     "relay entry": Entry,
     "store component": Component,
@@ -85,7 +86,7 @@ FILES_AND_MESSAGES = {
     "store transaction": memory.Transaction,
     "ui request": ui.Asked,
     "ui response": ui.Head,
-    "vault": vault._File,
+    "vault": autolock._File,
 }
 CONSTANTS = {
     "backup magic": backup.MAGIC,
@@ -99,11 +100,11 @@ CONSTANTS = {
     "monitor frame header": (frames.HEADER.format, frames.SIZE.format),
     "monitor pid files": mountns.MONITORS,
     "raft key wrapping": (raftkeys.PLAIN, raftkeys.LOCKED),
-    "raft mark": (mark.SUFFIX, mark._FIELDS.format),
+    "raft mark": (highwater.SUFFIX, highwater._FIELDS.format),
     "raft snapshot record": sqlite.SNAPSHOT,
     "recovery file": recovery._SHEET,
     "recovery reasons": (recovery.DAMAGED, recovery.MISSING, recovery.EMPTY, recovery.OLDER),
-    "vault magic": (vault.MARK, vault.PREFIX),
+    "vault magic": (autolock.MARK, autolock.PREFIX),
 }
 FRAMES = {
     "stdin": frames.STDIN,
@@ -125,8 +126,8 @@ FRAMES = {
 DICT_PROTOCOLS = {
     "monitor": (monitor, jsonfile),
     "monitor client": (process,),
-    "relay": (program, channel),
-    "relay client": (relays,),
+    "relay": (main, channel),
+    "relay client": (client,),
 }
 TEXTS = (
     # One node looks for these in messages that another node, of any release, wrote.
@@ -141,7 +142,7 @@ TEXTS = (
     "monitor.pid",
     "monitor.err",
 )
-FOREIGN_FILES = ("daemon.commands.dockerimport", "daemon.commands.diagnosis", "daemon.version")
+FOREIGN_FILES = ("daemon.commands.dockerimport", "daemon.commands.doctor", "daemon.version")
 """Modules that only look at files of the kernel and of other programs."""
 
 
@@ -165,7 +166,7 @@ def roots() -> dict[str, Any]:
 def names() -> Iterator[str]:
     """Lines for everything that is not a type."""
     for kind in errors.KINDS:
-        status, details = faults.to_status(kind("message"))
+        status, details = rpc_errors.to_status(kind("message"))
         yield f"error {details}: {status.name}"
     for schema in (sqlite._SCHEMA, file._CREATE):
         yield from (f"sql {' '.join(statement.split())}" for statement in schema.split(";") if statement.strip())

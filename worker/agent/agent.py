@@ -18,16 +18,16 @@ from api.errors import ShoalError, Unavailable
 from api.rpc.methods import Method, Req, Resp
 from api.types.dispatch import ManagerPeer, SessionMessage
 from api.types.objects import NodeDescription, TaskStatus
-from api.types.use import NodeUse
+from api.types.usage import NodeUse
 from base.clock import Clock
-from base.logs import add_context
-from worker.agent.clocks import ClockSeen
+from base.logsetup import add_context
+from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import ASK_PAUSE_S, ASK_S, DESCRIBE_S
 from worker.agent.managers import Search, dismissed, identity_holder, leader_hint
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
-from worker.agent.visits import Visited
+from worker.agent.tunnels import Visited
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ class Agent:
             connect: a channel to a manager with this node's identity (`ca.tls.channel`).
             directory: where worker.db is kept (`<data-root>/swarm`).
             heard: told of every session message; the daemon watches role and root certificate.
-            use: what this host uses now (`worker.agent.use`).
+            use: what this host uses now (`worker.agent.hoststats`).
             spare: a directory on another disk, for what a full disk refuses.
             check: called before a session message takes effect, with the dispatcher's address and, for the first
                 message, the managers known so far. Raises a ShoalError to end the session.

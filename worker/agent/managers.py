@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from api.errors import Forbidden, ShoalError
-from api.rpc.faults import Silent
+from api.rpc.errors import Silent
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,

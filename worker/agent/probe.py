@@ -10,7 +10,7 @@ import grpc
 
 from api.errors import NotFound, ShoalError, Unavailable
 from api.rpc.client import Exchange
-from api.rpc.faults import Silent
+from api.rpc.errors import Silent
 from api.rpc.swarm_methods import DISPATCHER_HEARTBEAT
 from api.types.dispatch import HeartbeatRequest
 from worker.agent.managers import leader_hint

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError, Unavailable
 from api.rpc.client import Exchange, call, call_stream
-from api.rpc.faults import Silent
+from api.rpc.errors import Silent
 from api.rpc.methods import Method, Req, Resp
 from api.rpc.swarm_methods import (
     DISPATCHER_ASSIGNMENTS,
@@ -36,13 +36,13 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
 )
 from api.types.objects import NodeDescription
-from api.types.use import NodeUse
+from api.types.usage import NodeUse
 from base.clock import NS, Clock
-from worker.agent.clocks import ClockSeen, compared
+from worker.agent.clockskew import ClockSeen, compared
 from worker.agent.limits import CALL_S, HEARTBEAT_EARLY, HEARTBEAT_MIN_S, HEARTBEAT_S, SESSION_START_S
 from worker.agent.logs import LogTeller
 from worker.agent.tasks import TaskManager
-from worker.agent.taskuse import TaskUses
+from worker.agent.taskstats import TaskUses
 
 log = logging.getLogger(__name__)
 

@@ -19,7 +19,7 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS
-from api.types.use import Spent
+from api.types.usage import Spent
 from base.clock import Clock
 from base.supervise import TaskOwner
 from worker.agent.limits import LAG_TOLERATED_S

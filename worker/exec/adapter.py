@@ -37,19 +37,19 @@ from api.types.endpoint import EndpointSettings
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
-from api.types.use import Spent
+from api.types.usage import Spent
 from api.wire import publishing
 from base.clock import NS
 from base.supervise import to_its_end
-from worker.engine.containers.root.handed import HandedFile
-from worker.engine.containers.seen.stats import read_spent
-from worker.engine.containers.standins import of_dockerd
+from worker.engine.containers.dockerpaths import of_dockerd
+from worker.engine.containers.inspect.stats import read_spent
+from worker.engine.containers.rootfs.secrets import HandedFile
 from worker.engine.files import pathcalls
-from worker.engine.parts import Volumes
-from worker.exec.body import TASK_ID_LABEL, create_body, named_volumes, places
+from worker.engine.interfaces import Volumes
+from worker.exec.containerconfig import TASK_ID_LABEL, create_body, named_volumes, places
+from worker.exec.dependencies import Payloads, filled, place, used
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
-from worker.exec.payloads import Payloads, filled, place, used
 from worker.exec.step import Observation, Phase
 
 log = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from api.types.mountsharing import is_persistent
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import Mount
 from base.clock import Clock
-from worker.exec.payloads import filled
+from worker.exec.dependencies import filled
 from worker.exec.predecessors import Hold, LocalTask, hold_for
 
 

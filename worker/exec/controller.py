@@ -18,10 +18,10 @@ from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.use import Spent
+from api.types.usage import Spent
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
-from worker.exec.payloads import Payloads, used
+from worker.exec.dependencies import Payloads, used
 from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,6 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
-from api.server.encoded import Encoded
 from api.server.http import (
     RawStream,
     Route,
@@ -30,8 +29,9 @@ from api.server.http import (
     to_json,
     version_of,
 )
-from api.server.keys import HEADERS, VERSION
+from api.server.jsoncache import Encoded
 from api.server.queries import attach_options, log_options, screen
+from api.server.requestkeys import HEADERS, VERSION
 from api.server.streams import send_all
 from api.server.version_defaults import settle, settle_update
 from api.server.websocket import WebSocket
@@ -51,8 +51,8 @@ from api.types.container import (
     WarningsAnswer,
 )
 from api.types.stream import AttachOptions, LogOptions
-from api.wire.head import UPGRADE_HEADER
-from api.wire.readings import of_version
+from api.wire.hijack import UPGRADE_HEADER
+from api.wire.stats import of_version
 
 FILTERS = (
     "ancestor",

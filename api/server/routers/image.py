@@ -24,9 +24,9 @@ from api.server.http import (
     text,
     version_of,
 )
-from api.server.keys import VERSION
 from api.server.platforms import asked_platform, asked_platforms
 from api.server.queries import boolean
+from api.server.requestkeys import VERSION
 from api.server.streams import Drives, Report, streamed
 from api.types.image import (
     ImageHistoryItem,

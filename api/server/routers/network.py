@@ -9,7 +9,7 @@ from aiohttp import web
 
 from api.errors import InvalidArgument, NotFound
 from api.server.http import Route, empty, filters, read_json, reply, text, version_of
-from api.server.keys import VERSION
+from api.server.requestkeys import VERSION
 from api.server.version_defaults import endpoint, settle_network
 from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, PruneReport

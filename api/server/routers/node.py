@@ -5,9 +5,9 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
+from api.server.convert.swarm import node_view
 from api.server.http import Route, empty, filters, flag, read_json, reply
 from api.server.queries import required_version
-from api.server.views import node_view
 from api.types.swarm import NodeSpec
 
 FILTERS = ("id", "label", "node.label", "membership", "name", "role")

@@ -24,7 +24,7 @@ from api.server.http import (
     text,
     version_of,
 )
-from api.server.keys import HEADERS
+from api.server.requestkeys import HEADERS
 from api.server.streams import Drives, Report, streamed
 from api.types.auth import AuthConfig
 from api.types.plugin import FirstPlugin, Plugin, PluginPrivilege

@@ -8,9 +8,9 @@ from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.backends import ClusterBackend
+from api.server.convert.swarm import service_view
 from api.server.http import Route, empty, filters, flag, is_first, read_json, reply, text, version_of
 from api.server.queries import boolean, required_version
-from api.server.views import service_view
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
 from api.types.swarm import ServiceSpec

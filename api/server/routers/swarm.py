@@ -5,9 +5,9 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
+from api.server.convert.swarm import swarm_view
 from api.server.http import Route, empty, flag, read_json, reply
 from api.server.queries import boolean, required_version
-from api.server.views import swarm_view
 from api.types.cluster import SwarmInit, SwarmJoin, SwarmUpdate, UnlockKey
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
+from api.server.convert.swarm import task_view
 from api.server.http import Route, filters, is_first, reply
-from api.server.views import task_view
 
 FILTERS = ("id", "name", "service", "node", "label", "desired-state", "_up-to-date", "runtime")
 

@@ -20,8 +20,8 @@ from aiohttp import web
 from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.backends import ClusterBackend
 from api.server.http import RawStream, Route, body_of, hijack, reply, version_of
-from api.server.keys import HEADERS, STREAMING
-from api.types.visits import VisitStream
+from api.server.requestkeys import HEADERS, STREAMING
+from api.types.tunnel import VisitStream
 from api.wire import versions
 
 HEAD_BYTES_MAX = 64 * 1024

@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from api.errors import Cancelled, Forbidden, Upstream
-from daemon.commands.dockerimport.carrying import Carrier, alone, look
+from daemon.commands.dockerimport.apply import Carrier, alone, look
 from daemon.commands.dockerimport.dataroot import DataRoot
 from daemon.commands.dockerimport.owners import root_of
 from daemon.commands.dockerimport.plan import planned
+from daemon.commands.dockerimport.report import Teller, summary
 from daemon.commands.dockerimport.source import KINDS
 from daemon.commands.dockerimport.target import Engine
-from daemon.commands.dockerimport.telling import Teller, summary
 from daemon.hosts import DEFAULT_HOST
 
 DATA_ROOT = "/var/lib/docker"

@@ -18,8 +18,8 @@ from daemon.commands.dockerimport.source import Image, Left
 from worker.engine.files import limits
 from worker.engine.images.manifest import Manifest, choose_platform, parse_manifest
 from worker.engine.images.model import parse_config
-from worker.engine.images.names import parse as parse_reference
 from worker.engine.images.platforms import HOST
+from worker.engine.images.reference import parse as parse_reference
 
 DRIVER = "overlayfs"
 _NAMESPACE = b"moby"

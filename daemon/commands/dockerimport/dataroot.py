@@ -19,7 +19,7 @@ from daemon.commands.dockerimport.boltfile import opened
 from daemon.commands.dockerimport.files import content, each_of, hex_digits, names_in
 from daemon.commands.dockerimport.layers import Layer
 from daemon.commands.dockerimport.source import Container, Image, Left, MountPoint, Network, Source, Volume
-from worker.engine.containers.asked.names import check_name
+from worker.engine.containers.config.names import check_name
 from worker.engine.images import documents
 from worker.engine.volumes.options import LOCAL
 from worker.engine.volumes.options import check_name as check_volume

@@ -12,7 +12,7 @@ from daemon.commands.dockerimport.layers import AROUND, Layer, TakenApart, chain
 from daemon.commands.dockerimport.source import Image, Left
 from worker.engine.images import documents
 from worker.engine.images.model import parse_config
-from worker.engine.images.names import parse as parse_reference
+from worker.engine.images.reference import parse as parse_reference
 
 DRIVER = "overlay2"
 

@@ -8,8 +8,8 @@ from typing import TypeVar
 
 import msgspec
 
+from daemon.commands.dockerimport.containers import in_order
 from daemon.commands.dockerimport.source import Container, Image, Kind, Left, Network, Source, Volume
-from daemon.commands.dockerimport.wishes import in_order
 
 HERE = "it is there already"
 T = TypeVar("T", Volume, Network, Container)

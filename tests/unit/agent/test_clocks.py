@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base.clock import NS
-from worker.agent.clocks import ClockSeen, compared
+from worker.agent.clockskew import ClockSeen, compared
 
 
 def test_the_answer_was_given_half_way() -> None:

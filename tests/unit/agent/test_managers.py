@@ -5,7 +5,7 @@ import random
 import pytest
 
 from api.errors import Unavailable
-from api.rpc.faults import Silent
+from api.rpc.errors import Silent
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,

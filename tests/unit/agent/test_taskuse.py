@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 
-from api.types.use import Spent, TaskUse
+from api.types.usage import Spent, TaskUse
 from base.clock import NS
 from tests.unit.manager.make import Clock
-from worker.agent.taskuse import TaskUses
-from worker.engine.containers.seen.stats import read_spent
+from worker.agent.taskstats import TaskUses
+from worker.engine.containers.inspect.stats import read_spent
 
 
 async def test_a_use_is_the_difference_of_two_readings() -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from worker.agent import use
-from worker.agent.use import HostUse, busy, memory_used, ticks
+from worker.agent import hoststats
+from worker.agent.hoststats import HostUse, busy, memory_used, ticks
 
 STAT = "cpu  100 0 50 800 50 0 0 0 40 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 5 0\n"
 
@@ -28,7 +28,7 @@ def test_memory_that_can_be_had_is_not_used() -> None:
 
 def test_each_call_tells_of_the_time_since_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     stat = tmp_path / "stat"
-    monkeypatch.setattr(use, "STAT", stat)
+    monkeypatch.setattr(hoststats, "STAT", stat)
     stat.write_text(STAT)
     host = HostUse(tmp_path)
     assert host() is None
@@ -46,4 +46,4 @@ def test_each_call_tells_of_the_time_since_the_last(tmp_path: Path, monkeypatch:
 
 
 def test_a_disk_that_is_gone_is_no_reason_to_stop(tmp_path: Path) -> None:
-    assert use.disk(tmp_path / "gone") == (0, 0)
+    assert hoststats.disk(tmp_path / "gone") == (0, 0)

@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 
 from api.server.app import App
-from api.server.browsers import refusal
 from api.server.http import Route
+from api.server.origins import refusal
 
 NAMES = ("localhost", "node1")
 PAGE = {"Sec-Fetch-Site": "same-origin", "Host": "node1:2375"}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from api.server import encoded
-from api.server.encoded import Encoded
+from api.server import jsoncache
+from api.server.jsoncache import Encoded
 from api.types.base import Api
 
 
@@ -26,7 +26,7 @@ def test_items_are_written_again_after_a_change() -> None:
 
 def test_items_that_are_gone_are_not_kept_for_ever() -> None:
     listed = Encoded()
-    many = [Thing(id=str(number), size=0) for number in range(encoded.SPARE + 3)]
+    many = [Thing(id=str(number), size=0) for number in range(jsoncache.SPARE + 3)]
     first = listed.each(many, None)
     assert listed.each(many, None)[0] is first[0]
     listed.each(many[:1], None)

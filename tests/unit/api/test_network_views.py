@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from api.errors import NotSupported
-from api.server.network_views import members, peers, services
-from api.server.overlay_views import attachment_view, network_spec, overlay_view
+from api.server.convert.network import members, peers, services
+from api.server.convert.overlay import attachment_view, network_spec, overlay_view
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.types.objects import (
     Endpoint,

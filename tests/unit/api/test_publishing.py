@@ -8,7 +8,7 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec
 from api.wire import publishing
-from manager.labels import check_mesh
+from manager.labels.definitions import check_mesh
 
 
 def spec(name: str, value: str) -> ServiceSpec:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.wire.readings import of_version
+from api.wire.stats import of_version
 
 CPU: dict[str, Any] = {"cpu_usage": {"total_usage": 5}, "throttling_data": {}}
 DOCUMENT: dict[str, Any] = {

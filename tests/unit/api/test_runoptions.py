@@ -9,10 +9,10 @@ from api.types.container import DeviceMapping, HostConfig
 from api.types.objects import Task
 from api.types.swarm import ContainerSpec, ResourceRequirements, Resources, ServiceSpec, TaskSpec
 from api.wire.runoptions import apply
-from manager.servicelabels import check_labels
-from worker.engine.containers.asked import hostconfig
+from manager.labels.validate import check_labels
+from worker.engine.containers.config import hostconfig
 from worker.engine.runtime import users
-from worker.exec.body import create_body
+from worker.exec.containerconfig import create_body
 
 
 def test_each_option_is_that_of_docker_run() -> None:

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.server.specs import service_spec
-from api.server.views import service_view, task_view
+from api.server.convert.specs import service_spec
+from api.server.convert.swarm import service_view, task_view
 from api.types import lenient
 from api.types.objects import Endpoint, Service, Task, TaskState, TaskStatus
 from api.types.swarm import (
@@ -31,9 +31,9 @@ from api.types.swarm import (
     Ulimit,
     UpdateConfig,
 )
-from manager.alike import alike
 from manager.controlapi import validate
 from manager.controlapi.defaults import filled
+from manager.spec.specequal import alike
 
 BARE = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
 FULL = ServiceSpec(

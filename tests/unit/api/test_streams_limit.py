@@ -13,7 +13,7 @@ import pytest
 from api.rpc import server as rpc
 from api.rpc import wakeups
 from worker.engine.buildkit import server as buildkit
-from worker.engine.buildkit.frames import Frames
+from worker.engine.buildkit.http2 import Frames
 
 CALLS = 3_000
 SETTINGS, STREAMS = 4, 3

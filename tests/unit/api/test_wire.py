@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
 from api.types.since import since, until
-from api.wire import filters, head, stdcopy, versions
+from api.wire import filters, hijack, stdcopy, versions
 from api.wire.pruning import Pruning
 
 NEWEST = versions.text(versions.NEWEST)
@@ -50,7 +50,7 @@ ATTACH = (
 
 
 def test_an_attach_is_cut_behind_its_head() -> None:
-    found = head.cut(ATTACH + b"typed ahead")
+    found = hijack.cut(ATTACH + b"typed ahead")
     assert found is not None
     assert found.head_bytes == len(ATTACH)
     assert found.body_bytes == 0
@@ -60,7 +60,7 @@ def test_an_attach_is_cut_behind_its_head() -> None:
 
 def test_an_exec_start_without_upgrade_keeps_its_body() -> None:
     request = b"POST /exec/abc/start HTTP/1.1\r\nContent-Type: application/json\r\ncontent-length: 17\r\n\r\n"
-    found = head.cut(request + b'{"Detach": false}')
+    found = hijack.cut(request + b'{"Detach": false}')
     assert found is not None
     assert (found.head_bytes, found.body_bytes) == (len(request), 17)
     assert found.head == request
@@ -76,7 +76,7 @@ def test_an_exec_start_without_upgrade_keeps_its_body() -> None:
     ],
 )
 def test_other_requests_are_left_alone(request_head: bytes) -> None:
-    assert head.cut(request_head) is None
+    assert hijack.cut(request_head) is None
 
 
 def test_filters_come_in_two_forms() -> None:

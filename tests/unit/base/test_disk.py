@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from api.errors import Internal
-from base import disk
+from base import diskerrors
 
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(disk, "_home", tmp_path)
+    monkeypatch.setattr(diskerrors, "_home", tmp_path)
     return tmp_path
 
 
@@ -24,21 +24,21 @@ def full(path: str | None = None) -> OSError:
 
 def test_a_full_disk_is_named_with_its_room(home: Path) -> None:
     for error in (full(), full(str(home / "layers/x")), full("relative")):
-        assert disk.told(error).startswith(f"no space left on {home} (")
-        assert disk.told(error).endswith("B free, see docker system df)")
-    assert disk.told(full("/proc/gone/x")).startswith("the disk of /proc/gone/x fails")
+        assert diskerrors.told(error).startswith(f"no space left on {home} (")
+        assert diskerrors.told(error).endswith("B free, see docker system df)")
+    assert diskerrors.told(full("/proc/gone/x")).startswith("the disk of /proc/gone/x fails")
 
 
 def test_a_read_only_and_a_failing_disk(home: Path) -> None:
-    assert disk.told(OSError(errno.EROFS, "Read-only file system")) == f"the disk of {home} is read-only"
-    assert disk.told(OSError(errno.EIO, "Input/output error")) == f"the disk of {home} fails: Input/output error"
+    assert diskerrors.told(OSError(errno.EROFS, "Read-only file system")) == f"the disk of {home} is read-only"
+    assert diskerrors.told(OSError(errno.EIO, "Input/output error")) == f"the disk of {home} fails: Input/output error"
 
 
 def test_other_errors_are_none_of_the_disk() -> None:
-    assert disk.fails(full())
-    assert not disk.fails(FileNotFoundError(errno.ENOENT, "No such file"))
-    assert not disk.fails(sqlite3.IntegrityError("UNIQUE"))
-    assert not disk.fails(ValueError("x"))
+    assert diskerrors.fails(full())
+    assert not diskerrors.fails(FileNotFoundError(errno.ENOENT, "No such file"))
+    assert not diskerrors.fails(sqlite3.IntegrityError("UNIQUE"))
+    assert not diskerrors.fails(ValueError("x"))
 
 
 def test_errors_tell_users_of_their_cause(home: Path) -> None:

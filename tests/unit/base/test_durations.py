@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from base.durations import Durations
+from base.histogram import Durations
 
 
 def test_a_duration_counts_below_the_next_bound() -> None:

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
-from base.line import MESSAGE_BYTES_MAX, Line
+from base.ipc.channel import MESSAGE_BYTES_MAX, Line
 
 
 class Note(msgspec.Struct):

@@ -7,14 +7,14 @@ import logging
 
 import pytest
 
-from base import logs
+from base import logsetup
 
 
 def test_a_name_begins_no_new_line(capsys: pytest.CaptureFixture[str]) -> None:
     root = logging.getLogger()
     before, level = root.handlers[:], root.level
     try:
-        logs.set_up("info")
+        logsetup.set_up("info")
         log = logging.getLogger("worker")
         log.info("plugin installed name=%s", "A\n2026-12-18T00:00:00 INFO forged\x1b[2J\u2028x")
         try:
@@ -33,7 +33,7 @@ def test_a_name_begins_no_new_line(capsys: pytest.CaptureFixture[str]) -> None:
 def test_lines_are_objects_if_asked(capsys: pytest.CaptureFixture[str]) -> None:
     before = logging.getLogger().handlers[:], logging.getLogger().level
     try:
-        logs.set_up("info", "json")
+        logsetup.set_up("info", "json")
         logging.getLogger("room").warning("odd\nname=%s", "x")
         try:
             raise ValueError("broken")

@@ -6,27 +6,27 @@ import time
 
 import pytest
 
-from base import patterns
+from base import regex
 
 
 def test_a_search_takes_time_in_proportion_to_the_text() -> None:
     """In Python's own engine this one takes longer than anybody lives."""
     before = time.process_time()
-    assert not patterns.finds("^(a+)+$", "a" * 5000 + "b")
-    assert not patterns.finds("(x+x+)+y", "x" * 5000)
+    assert not regex.finds("^(a+)+$", "a" * 5000 + "b")
+    assert not regex.finds("(x+x+)+y", "x" * 5000)
     assert time.process_time() - before < 2
 
 
 @pytest.mark.parametrize("pattern", ["(", "a{5000}", "(?=a)", "((a{100}){100}){100}", "a" * 20_000])
 def test_what_is_no_pattern_finds_nothing(pattern: str) -> None:
-    with pytest.raises(patterns.BadPattern):
-        patterns.compiled(pattern)
-    assert not patterns.finds(pattern, "aaa")
+    with pytest.raises(regex.BadPattern):
+        regex.compiled(pattern)
+    assert not regex.finds(pattern, "aaa")
 
 
 def test_texts_of_any_kind() -> None:
-    assert patterns.finds("ü.$", "xüy")
-    assert patterns.finds("a$", "b\udc80a")
-    assert patterns.compiled("[^/]*", dot_all=True).covers("a\nb")
-    assert not patterns.compiled("[^/]*").covers("a/b")
-    assert patterns.compiled("a.b", dot_all=True).covers("a\nb")
+    assert regex.finds("ü.$", "xüy")
+    assert regex.finds("a$", "b\udc80a")
+    assert regex.compiled("[^/]*", dot_all=True).covers("a\nb")
+    assert not regex.compiled("[^/]*").covers("a/b")
+    assert regex.compiled("a.b", dot_all=True).covers("a\nb")

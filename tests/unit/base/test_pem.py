@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from base import pem, trust
+from base import pem, tlsclient
 from tests.unit.registry.test_certificates import Authority
 
 
@@ -101,7 +101,7 @@ def test_a_key_of_another_certificate_names_both_files(tmp_path: Path, issued: t
 
 def test_certificates_are_judged_as_docker_does_whatever_the_python() -> None:
     """3.13 and later would refuse those of many a private authority (test_certificates.py has one there)."""
-    for context in (trust.client_context(), trust.system_context()):
+    for context in (tlsclient.client_context(), tlsclient.system_context()):
         assert context.verify_mode == ssl.CERT_REQUIRED
         assert context.check_hostname
         assert not context.verify_flags & ssl.VERIFY_X509_STRICT

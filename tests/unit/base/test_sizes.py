@@ -7,8 +7,8 @@ import pytest
 from api.types.container import HostConfig
 from api.wire import runoptions
 from base.text import size
-from daemon import defaults
-from worker.engine.builder.language import mountflags
+from daemon.config import defaults
+from worker.engine.builder.dockerfile import mountflags
 
 
 @pytest.mark.parametrize(

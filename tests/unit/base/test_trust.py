@@ -7,7 +7,7 @@ import ssl
 
 import pytest
 
-from base.trust import without_authorities
+from base.tlsclient import without_authorities
 
 
 @pytest.mark.parametrize("set_before", ["", "/etc/own.pem"])

@@ -21,7 +21,7 @@ from pathlib import Path
 from base.unprivileged import Unprivileged, User
 
 async def main():
-    process = Unprivileged(User.METRICS, "daemon.scraping", Path(sys.argv[1]), lambda connection: None)
+    process = Unprivileged(User.METRICS, "daemon.metrics.server", Path(sys.argv[1]), lambda connection: None)
     process.start((), {"names": []})
     await asyncio.to_thread(sys.stdin.read)
     await process.close()

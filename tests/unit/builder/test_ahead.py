@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from worker.engine.builder.language.ahead import look_ahead
-from worker.engine.builder.language.arguments import BuildArguments
-from worker.engine.builder.language.dockerfile import BadLine, parse
-from worker.engine.builder.language.evaluate import State
-from worker.engine.builder.language.stages import plan
-from worker.engine.builder.language.typos import nearest
+from worker.engine.builder.dockerfile.arguments import BuildArguments
+from worker.engine.builder.dockerfile.evaluate import State
+from worker.engine.builder.dockerfile.parser import BadLine, parse
+from worker.engine.builder.dockerfile.stages import plan
+from worker.engine.builder.dockerfile.typos import nearest
+from worker.engine.builder.dockerfile.validate import look_ahead
 
 
 def told(*lines: str, stage: int = 0, named: str = "") -> list[str]:

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from worker.engine.builder.language.dockerfile import parse, trigger_of
-from worker.engine.builder.language.stages import find, plan
+from worker.engine.builder.dockerfile.parser import parse, trigger_of
+from worker.engine.builder.dockerfile.stages import find, plan
 
 
 def read(text: str) -> list[tuple[str, tuple[str, ...]]]:

@@ -9,15 +9,15 @@ import pytest
 from api.errors import InvalidArgument
 from base.clock import parse_duration
 from worker.engine.builder.cache import find_cached
-from worker.engine.builder.language.arguments import BuildArguments, automatic
-from worker.engine.builder.language.dockerfile import parse
-from worker.engine.builder.language.evaluate import State, evaluate, script_of
-from worker.engine.builder.language.globs import Ignored, component_matcher
-from worker.engine.builder.language.gowords import duration, rune
-from worker.engine.builder.language.instructions import apply_changes
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.evaluate import State, evaluate, script_of
+from worker.engine.builder.dockerfile.globs import Ignored, component_matcher
+from worker.engine.builder.dockerfile.goformat import duration, rune
+from worker.engine.builder.dockerfile.instructions import apply_changes
+from worker.engine.builder.dockerfile.parser import parse
+from worker.engine.images.config import defaults
 from worker.engine.images.model import HistoryEntry, ImageConfig, ImageRecord, Index
 from worker.engine.images.platforms import Platform
-from worker.engine.images.settings import defaults
 
 
 def after(text: str, **given: str) -> tuple[dict[str, Any], list[str]]:

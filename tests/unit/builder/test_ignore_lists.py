@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from worker.engine.builder.language.globs import may_match_nothing, patterns_of
+from worker.engine.builder.dockerfile.globs import may_match_nothing, patterns_of
 
 
 def test_patterns_are_clean_and_seen_from_the_context() -> None:

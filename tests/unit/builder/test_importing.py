@@ -13,8 +13,8 @@ import pytest
 from api.errors import InvalidArgument
 from tests.unit.images.archives import files, stream
 from tests.unit.images.conftest import Host
+from worker.engine.builder.dockerfile.instructions import apply_changes
 from worker.engine.builder.importing import Importer
-from worker.engine.builder.language.instructions import apply_changes
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]
 

@@ -30,13 +30,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from worker.engine.builder import keys
-from worker.engine.builder.keys import UNKNOWN, Copied, Files
-from worker.engine.builder.language.evaluate import DEFAULT_PATH
-from worker.engine.builder.language.mountflags import parse_mounts
-from worker.engine.builder.steps.checksums import checksum
+from worker.engine.builder import cachekey
+from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
+from worker.engine.builder.dockerfile.evaluate import DEFAULT_PATH
+from worker.engine.builder.dockerfile.mountflags import parse_mounts
+from worker.engine.builder.steps.contenthash import checksum
 from worker.engine.images.platforms import Platform
-from worker.engine.registry.records import Record, Records
+from worker.engine.remotecache.chains import Record, Records
 
 CHAIN = "sha256:76bd6f7483f9fd090db44dd40494200be52764b20d50e7ff9531ef9261d365ff"
 MANIFEST = "sha256:cf3630259f3dabde1a5133947e23c532dd83edf2baffc1e50d921a7e492121f8"
@@ -88,19 +88,19 @@ def steps(
         with opened(context) as fd:
             return Copied(UNKNOWN, list(paths), checksum(fd, paths, sent=True))
 
-    made = keys.base_image(chain, [manifest] if manifest else [], platform)
-    made = found["RUN"] = keys.run(made, ["/bin/sh", "-c", command], env, {}, platform)
-    made = found["WORKDIR"] = keys.workdir(made, "/app", user)
+    made = cachekey.base_image(chain, [manifest] if manifest else [], platform)
+    made = found["RUN"] = cachekey.run(made, ["/bin/sh", "-c", command], env, {}, platform)
+    made = found["WORKDIR"] = cachekey.workdir(made, "/app", user)
     mounts = parse_mounts(["type=cache,target=/c", "type=bind,source=dir,target=/d"], "/app", str)
     words = ["/bin/sh", "-c", "ls /d"]
-    made = found["mounts"] = keys.run(made, words, env, config, platform, "", mounts, {"": sent(dir=["dir"])})
+    made = found["mounts"] = cachekey.run(made, words, env, config, platform, "", mounts, {"": sent(dir=["dir"])})
     texts = {"*.txt": [each.name for each in context.glob("*.txt")], "dir/sub": ["dir/sub"]}
-    made = found["patterns"] = keys.copy(made, [sent(**texts)], "/app/")
-    made = found["chown"] = keys.copy(made, [sent(link=["link"])], "/y/.", chown="root:7", chmod=mode)
-    made = found["link"] = keys.copy(made, [sent(dir=["dir"])], "/linked", linked=True)
-    made = found["all"] = keys.copy(made, [sent(**{".": [""]})], "/all/")
-    last = found["from"] = keys.copy(Files(), [Copied(made, ["/x"])], "/x")
-    found["document"] = keys.copy(last, [keys.document("doc", text)], "/docs/")
+    made = found["patterns"] = cachekey.copy(made, [sent(**texts)], "/app/")
+    made = found["chown"] = cachekey.copy(made, [sent(link=["link"])], "/y/.", chown="root:7", chmod=mode)
+    made = found["link"] = cachekey.copy(made, [sent(dir=["dir"])], "/linked", linked=True)
+    made = found["all"] = cachekey.copy(made, [sent(**{".": [""]})], "/all/")
+    last = found["from"] = cachekey.copy(Files(), [Copied(made, ["/x"])], "/x")
+    found["document"] = cachekey.copy(last, [cachekey.document("doc", text)], "/docs/")
     return found
 
 
@@ -154,9 +154,9 @@ def test_other_files_miss(context: Path, first: str, change: Callable[[Path], ob
 
 
 def test_what_buildkit_can_not_tell_apart_has_no_key(context: Path) -> None:
-    base = keys.base_image(CHAIN, [], AMD64)
-    assert keys.copy(base, [Copied(base, ["/a/x"], "sha256:1")], "/y") == UNKNOWN
-    assert keys.copy(base, [Copied(UNKNOWN, ["a/x", "b/x"], "sha256:1")], "/y/") == UNKNOWN
+    base = cachekey.base_image(CHAIN, [], AMD64)
+    assert cachekey.copy(base, [Copied(base, ["/a/x"], "sha256:1")], "/y") == UNKNOWN
+    assert cachekey.copy(base, [Copied(UNKNOWN, ["a/x", "b/x"], "sha256:1")], "/y/") == UNKNOWN
     with opened(context) as fd:
         assert checksum(fd, {"d*": ["dir"]}, sent=True) == ""
-    assert keys.copy(base, [Copied(UNKNOWN, ["d*"], "")], "/y/") == UNKNOWN
+    assert cachekey.copy(base, [Copied(UNKNOWN, ["d*"], "")], "/y/") == UNKNOWN

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from worker.engine.builder.language.dockerfile import BadLine, parse, parse_trigger, trigger_of
-from worker.engine.builder.language.lint import Finding, checks_of, lint
-from worker.engine.builder.language.modes import parse_mode
-from worker.engine.builder.language.mountflags import MountWish, parse_mounts
-from worker.engine.builder.language.needs import context_paths, stages_for
-from worker.engine.builder.language.stages import plan
+from worker.engine.builder.dockerfile.dependencies import context_paths, stages_for
+from worker.engine.builder.dockerfile.lint import Finding, checks_of, lint
+from worker.engine.builder.dockerfile.modes import parse_mode
+from worker.engine.builder.dockerfile.mountflags import MountWish, parse_mounts
+from worker.engine.builder.dockerfile.parser import BadLine, parse, parse_trigger, trigger_of
+from worker.engine.builder.dockerfile.stages import plan
 
 FILE, DIRECTORY = stat.S_IFREG, stat.S_IFDIR
 

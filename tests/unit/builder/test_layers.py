@@ -16,7 +16,7 @@ from worker.engine.builder.job import login_for
 from worker.engine.builder.steps import copying, sources
 from worker.engine.files.difftar import write_layer
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.images.names import DEFAULT_DOMAIN
+from worker.engine.images.reference import DEFAULT_DOMAIN
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from worker.engine.builder.steps.aside import Aside
 from worker.engine.builder.steps.copying import copy
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.fileattrs import Look
 from worker.engine.builder.steps.sources import Source, find_sources
+from worker.engine.builder.steps.staging import Aside
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]
 

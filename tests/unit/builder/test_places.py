@@ -14,7 +14,7 @@ from api.errors import InvalidArgument
 from base.offload import Pool
 from worker.engine.builder.downloads import download
 from worker.engine.builder.steps.copying import copy, make_directories
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.fileattrs import Look
 from worker.engine.builder.steps.sources import find_sources
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]

@@ -8,7 +8,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from worker.engine.builder.context import read_dockerfile, take_dockerfile
-from worker.engine.builder.language.dockerfile import parse
+from worker.engine.builder.dockerfile.parser import parse
 
 TEXT = "# syntax=docker/dockerfile:1\n# größer\nFROM busybox\nRUN echo a \\\n  b\nCOPY <<END /x\nin\nEND\nCMD ls"
 

@@ -14,9 +14,9 @@ import pytest
 from api.errors import Cancelled, NotFound, NotSupported, Upstream
 from api.rpc import wakeups
 from api.wire.protobuf import decode, encode
-from worker.engine.buildkit import frames
-from worker.engine.buildkit.calls import MESSAGES_AT_ONCE, Connection
-from worker.engine.buildkit.frames import Broken, Frames
+from worker.engine.buildkit import http2
+from worker.engine.buildkit.grpcclient import MESSAGES_AT_ONCE, Connection
+from worker.engine.buildkit.http2 import Broken, Frames
 from worker.engine.buildkit.messages import BytesMessage
 
 LARGE = os.urandom(9 << 20)
@@ -210,6 +210,6 @@ async def test_a_setting_is_acknowledged_before_use_is_made_of_it() -> None:
 )
 def test_what_is_no_protocol_ends_the_connection(data: bytes) -> None:
     state = Frames()
-    state.open(frames.request("/t/echo", []))
+    state.open(http2.request("/t/echo", []))
     with pytest.raises(Broken):
         state.receive(data)

@@ -9,8 +9,8 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.build import BuildFailed, BuildRequest
-from worker.engine.buildkit.checking import check
 from worker.engine.buildkit.messages import SourceInfo
+from worker.engine.buildkit.subrequests.lint import check
 
 
 def test_findings_and_their_lines() -> None:

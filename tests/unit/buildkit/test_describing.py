@@ -9,8 +9,8 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.build import BuildFailed, BuildRequest
-from worker.engine.buildkit.describing import outline, targets
 from worker.engine.buildkit.messages import SourceInfo
+from worker.engine.buildkit.subrequests.outline import outline, targets
 
 TEXT = b"""ARG VERSION=1
 # tool has the compiler

@@ -10,7 +10,7 @@ from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.types.build import BuildRequest
 from api.types.container import Ulimit
 from worker.engine.builder.contexts import named_context
-from worker.engine.buildkit.graphs import definition_of, image_of
+from worker.engine.buildkit.llb import definition_of, image_of
 from worker.engine.buildkit.messages import Definition
 from worker.engine.buildkit.options import FRONTEND, GATEWAY, built_in, check, read
 from worker.engine.images.platforms import parse_platform

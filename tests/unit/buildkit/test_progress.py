@@ -7,7 +7,7 @@ import asyncio
 from api.errors import Cancelled, InvalidArgument
 from api.types.build import BuildFailed
 from base.clock import SystemClock
-from worker.engine.buildkit.failures import to_status
+from worker.engine.buildkit.errors import to_status
 from worker.engine.buildkit.messages import SourceInfo, StatusResponse
 from worker.engine.buildkit.progress import MESSAGE_BYTES_MAX, WAITING_BYTES_MAX, Progress
 

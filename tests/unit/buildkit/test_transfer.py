@@ -16,11 +16,11 @@ from base.clock import SystemClock
 from base.offload import Pool
 from worker.engine.builder.steps.workspace import Workspace
 from worker.engine.buildkit import modes
-from worker.engine.buildkit.receiving import Receiver
-from worker.engine.buildkit.sending import Sender
+from worker.engine.buildkit.filesync.receive import Receiver
+from worker.engine.buildkit.filesync.send import Sender
+from worker.engine.buildkit.filesync.transfer import receive_directory, send_directory
+from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.buildkit.session_messages import DATA, ERR, REQ, Packet, Stat
-from worker.engine.buildkit.transfer import receive_directory, send_directory
-from worker.engine.buildkit.trees import Trees
 
 FILE, DIRECTORY = 0o644, modes.DIRECTORY | 0o755
 
@@ -171,7 +171,7 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
 async def test_one_that_others_drive_out_while_it_comes_serves_its_build(
     source: Path, trees: Trees, disk: Pool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("worker.engine.buildkit.trees.KEPT_MAX", 1)
+    monkeypatch.setattr("worker.engine.buildkit.filesync.trees.KEPT_MAX", 1)
 
     async def receive(receiver: Receiver) -> None:
         await travel(source, receiver, disk)

@@ -9,10 +9,10 @@ import pytest
 
 from api.errors import Unauthorized
 from base.clock import NS
-from base.twice import Twice
+from base.mirroredfile import Twice
+from ca.autolock import FILE as LOCK
+from ca.autolock import Vault, new_unlock_key
 from ca.identity import CERTIFICATE, KEY, NEXT_KEY, ROOT, Identity, IdentityStore
-from ca.vault import FILE as LOCK
-from ca.vault import Vault, new_unlock_key
 from tests.unit.ca.swarm import new_cluster, new_identity
 
 CLUSTER = new_cluster()

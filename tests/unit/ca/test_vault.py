@@ -8,9 +8,9 @@ import pytest
 
 from api import errors
 from base.clock import SystemClock
+from ca.autolock import PREFIX, Vault, new_unlock_key
 from ca.identity import KEY, IdentityStore
-from ca.vault import PREFIX, Vault, new_unlock_key
-from manager.raftkeys import RaftKeys
+from manager.cluster.raftkeys import RaftKeys
 from tests.unit.ca.swarm import new_cluster, new_identity
 
 IDENTITY = new_identity(new_cluster(), "manager", "node1")

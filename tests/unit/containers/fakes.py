@@ -10,8 +10,7 @@ from typing import Any
 from api.errors import Conflict, NotFound, ShoalError
 from api.types.endpoint import EndpointSettings
 from base.clock import NS
-from worker.engine.networks.checking import check_texts
-from worker.engine.parts import (
+from worker.engine.interfaces import (
     STDOUT,
     ContainerPlan,
     Exit,
@@ -22,6 +21,7 @@ from worker.engine.parts import (
     Sandbox,
     VolumeView,
 )
+from worker.engine.networks.validate import check_texts
 
 
 class FakeClock:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.types.container import HealthConfig
 from tests.unit.containers.conftest import Bench
-from worker.engine.containers.life.health import (
+from worker.engine.containers.lifecycle.health import (
     HEALTHY,
     KILLED_EXIT_CODE,
     STARTING,
@@ -104,8 +104,10 @@ async def test_a_check_that_ends_with_its_container_is_no_failure(bench: Bench) 
 @pytest.mark.promise("containers.create.b19")
 async def test_a_check_that_hangs_is_a_failure(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     killed: list[int] = []
-    monkeypatch.setattr("worker.engine.containers.life.health.os.kill", lambda pid, number: killed.append(number))
-    monkeypatch.setattr("worker.engine.containers.life.health._END_HEARD_S", 0.01)  # the test's processes have no pid
+    monkeypatch.setattr("worker.engine.containers.lifecycle.health.os.kill", lambda pid, number: killed.append(number))
+    monkeypatch.setattr(
+        "worker.engine.containers.lifecycle.health._END_HEARD_S", 0.01
+    )  # the test's processes have no pid
     config = HealthConfig(test=["CMD", "check"], interval=5 * MS, timeout=10 * MS, retries=1)
     await bench.run("web", healthcheck=config)
     async with asyncio.timeout(5):

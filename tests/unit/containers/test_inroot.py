@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.engine.containers.root.inroot import read_text
+from worker.engine.containers.rootfs.inroot import read_text
 
 
 @pytest.mark.parametrize("kind", ["nothing", "directory", "pipe", "link to a directory", "file"])

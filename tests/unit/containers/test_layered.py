@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.containers.root.layered import check_directories
+from worker.engine.containers.rootfs.layered import check_directories
 
 
 def layers(root: Path, *contents: str) -> list[Path]:

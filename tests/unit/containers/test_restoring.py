@@ -13,13 +13,13 @@ from api.types.endpoint import EndpointSettings
 from daemon.enginedb import engine_records
 from tests.unit.containers.conftest import Bench
 from tests.unit.containers.fakes import until
-from worker.engine.containers.kit import ABOUT
-from worker.engine.containers.life import restore
+from worker.engine.containers.deps import ABOUT
+from worker.engine.containers.lifecycle import restore
 from worker.engine.containers.model import TABLE, ContainerRecord
-from worker.engine.containers.root.rootfs import Rootfs
+from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.states import Status
-from worker.engine.database import copies
 from worker.engine.database import file as database
+from worker.engine.database import mirror
 from worker.engine.database.records import Put
 
 ALWAYS = {"restart_policy": RestartPolicy(name="always")}
@@ -38,7 +38,7 @@ async def test_after_a_crash_the_running_are_adopted_and_the_rest_is_cleaned(ben
     )
     unborn = bench.directory / "data/containers" / half
     unborn.mkdir()
-    copies.abandon(unborn)
+    mirror.abandon(unborn)
 
     after = bench.containers = await bench.make()
     assert set(bench.networks.kept) == {stays, ended}
@@ -113,7 +113,7 @@ async def test_a_removed_container_does_not_come_back_after_a_crash(
     killed = engine_records(bench.directory / "data", bench.directory / "run")
     await killed.open()
     assert await killed.strays(TABLE, ContainerRecord) == {}
-    assert copies.is_abandoned(directory)
+    assert mirror.is_abandoned(directory)
     await killed.close()
 
 

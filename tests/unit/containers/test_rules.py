@@ -22,29 +22,29 @@ from api.types.container import (
 )
 from api.types.endpoint import PortBinding
 from api.types.lenient import decode
-from worker.engine.containers.asked.binds import Bind, parse_bind, parse_volumes_from
-from worker.engine.containers.asked.config import check_command, merge_config
-from worker.engine.containers.asked.detach import DEFAULT_KEYS, DetachScanner, parse_keys
-from worker.engine.containers.asked.hostconfig import (
+from worker.engine.containers.config.binds import Bind, parse_bind, parse_volumes_from
+from worker.engine.containers.config.config import check_command, merge_config
+from worker.engine.containers.config.detach import DEFAULT_KEYS, DetachScanner, parse_keys
+from worker.engine.containers.config.hostconfig import (
     check_ahead,
     check_options,
     check_realtime,
     normalise,
     parse_cpuset,
 )
-from worker.engine.containers.asked.names import check_name, random_name
-from worker.engine.containers.asked.security import (
+from worker.engine.containers.config.names import check_name, random_name
+from worker.engine.containers.config.security import (
     apparmor_profile,
     check_security,
     named_apparmor,
     oci_seccomp,
     unlabelled,
 )
-from worker.engine.containers.asked.signals import parse_signal
-from worker.engine.containers.life.plan import tmpfs_options
-from worker.engine.containers.life.restarts import STEADY_NS, Again, after_exit, at_daemon_start
-from worker.engine.containers.life.start import exit_code_of
-from worker.engine.containers.life.update import merge
+from worker.engine.containers.config.signals import parse_signal
+from worker.engine.containers.lifecycle.oci import tmpfs_options
+from worker.engine.containers.lifecycle.restarts import STEADY_NS, Again, after_exit, at_daemon_start
+from worker.engine.containers.lifecycle.start import exit_code_of
+from worker.engine.containers.lifecycle.update import merge
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import LIVE, TRANSITIONS, Status, may_follow
 from worker.engine.logs.drivers.options import log_limits

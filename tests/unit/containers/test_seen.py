@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.containers.seen import stats, words
-from worker.engine.containers.seen.top import begins, from_proc, parse_ps
+from worker.engine.containers.inspect import stats, status
+from worker.engine.containers.inspect.top import begins, from_proc, parse_ps
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ from worker.engine.containers.seen.top import begins, from_proc, parse_ps
     ],
 )
 def test_durations(seconds: float, text: str) -> None:
-    assert words.duration(seconds) == text
+    assert status.duration(seconds) == text
 
 
 @pytest.mark.promise("containers.top.b7", "containers.top.b6")

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from worker.engine.containers import standins
-from worker.engine.containers.standins import StandIns
+from worker.engine.containers import dockerpaths
+from worker.engine.containers.dockerpaths import StandIns
 
 
 @pytest.fixture
 def docker_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where dockerd would listen."""
     path = tmp_path / "docker.sock"
-    monkeypatch.setattr(standins, "SOCKETS", (str(path),))
+    monkeypatch.setattr(dockerpaths, "SOCKETS", (str(path),))
     return path
 
 
@@ -35,8 +35,8 @@ async def test_remains_of_an_engine_are_no_engine(docker_socket: Path, tmp_path:
 
 
 async def test_directories_of_dockerd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(standins, "DATA", str(tmp_path / "docker"))
-    monkeypatch.setattr(standins, "VOLUMES", str(tmp_path / "docker/volumes"))
+    monkeypatch.setattr(dockerpaths, "DATA", str(tmp_path / "docker"))
+    monkeypatch.setattr(dockerpaths, "VOLUMES", str(tmp_path / "docker/volumes"))
     engine = StandIns(None, tmp_path / "shoal")
     assert await engine.of(f"{tmp_path}/docker/") == tmp_path / "shoal"
     assert await engine.of(f"{tmp_path}/docker/volumes") == tmp_path / "shoal/volumes"

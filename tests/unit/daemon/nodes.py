@@ -11,7 +11,7 @@ from api.types.cluster import SwarmJoin
 from api.types.levels import LEVEL
 from api.types.objects import NodeDescription
 from base.clock import SystemClock
-from daemon.config import Config
+from daemon.config.settings import Config
 from daemon.swarm.membership import Membership
 from tests.unit.exec.engine import FakeEngine
 from tests.unit.manager.swarm import Swarm, free_addr

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
-from daemon import config
+from daemon.config import settings as daemon_config
 
 
-def load(tmp_path: Path, settings: dict[str, Any] | None = None, *flags: str) -> config.Config:
+def load(tmp_path: Path, settings: dict[str, Any] | None = None, *flags: str) -> daemon_config.Config:
     file = tmp_path / "daemon.json"
     file.write_text(json.dumps(settings or {}))
-    return config.load([*flags, "--config-file", str(file)])
+    return daemon_config.load([*flags, "--config-file", str(file)])
 
 
 def test_hosts_may_be_repeated(tmp_path: Path) -> None:
@@ -34,9 +34,9 @@ def test_the_file_fills_in_what_flags_leave_out(tmp_path: Path) -> None:
 
 def test_address_pools_have_docker_s_form(tmp_path: Path) -> None:
     found = load(tmp_path, None, "--default-address-pool", "base=10.10.0.0/16,size=24")
-    assert found.default_address_pools == (config.AddressPool("10.10.0.0/16", 24),)
+    assert found.default_address_pools == (daemon_config.AddressPool("10.10.0.0/16", 24),)
     found = load(tmp_path, {"default-address-pools": [{"base": "10.10.0.0/16", "size": 24}]})
-    assert found.default_address_pools == (config.AddressPool("10.10.0.0/16", 24),)
+    assert found.default_address_pools == (daemon_config.AddressPool("10.10.0.0/16", 24),)
 
 
 @pytest.mark.parametrize(
@@ -84,16 +84,18 @@ def test_all_that_is_wrong_is_named_at_once(tmp_path: Path) -> None:
 
 def test_a_named_file_must_exist_and_be_json(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="no such file"):
-        config.load(["--config-file", str(tmp_path / "none.json")])
+        daemon_config.load(["--config-file", str(tmp_path / "none.json")])
     (tmp_path / "bad.json").write_text("{")
     with pytest.raises(InvalidArgument, match="unable to configure"):
-        config.load(["--config-file", str(tmp_path / "bad.json")])
+        daemon_config.load(["--config-file", str(tmp_path / "bad.json")])
 
 
 def test_a_reload_takes_what_it_can_and_names_the_rest(tmp_path: Path) -> None:
     before = load(tmp_path, {"labels": ["a=b"], "mtu": 1400})
     read = load(tmp_path, {"labels": ["c=d"], "debug": True, "insecure-registries": ["r:5000"], "mtu": 1300})
-    after, waiting = config.reloaded(before, read)
+    after, waiting = daemon_config.reloaded(before, read)
     assert (after.labels, after.log_level, after.insecure_registries) == (("c=d",), "debug", ("r:5000",))
     assert (after.mtu, waiting) == (1400, ["mtu"])
-    assert config.reloaded(after, load(tmp_path, {"mtu": 1400}))[0].labels == (), "what is gone from the file is gone"
+    assert daemon_config.reloaded(after, load(tmp_path, {"mtu": 1400}))[0].labels == (), (
+        "what is gone from the file is gone"
+    )

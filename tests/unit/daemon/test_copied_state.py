@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from base.clock import NS
 from daemon.swarm.state import read_state, write_state
-from manager.logfiles import logs_set_aside
+from manager.cluster.logfiles import logs_set_aside
 from tests.unit.daemon.nodes import Node, join_as_manager, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 

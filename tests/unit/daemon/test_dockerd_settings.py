@@ -12,8 +12,8 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.container import HostConfig, Ulimit
-from daemon import config
-from worker.engine.containers.asked.defaults import Defaults
+from daemon.config import settings as daemon_config
+from worker.engine.containers.config.defaults import Defaults
 
 AS_FOUND = {
     "builder": {"gc": {"defaultKeepStorage": "20GB", "enabled": True}, "entitlements": {"network-host": True}},
@@ -27,10 +27,10 @@ AS_FOUND = {
 }
 
 
-def load(tmp_path: Path, settings: dict[str, Any] | bytes, *flags: str) -> config.Config:
+def load(tmp_path: Path, settings: dict[str, Any] | bytes, *flags: str) -> daemon_config.Config:
     file = tmp_path / "daemon.json"
     file.write_bytes(settings if isinstance(settings, bytes) else json.dumps(settings).encode())
-    return config.load([*flags, "--config-file", str(file)])
+    return daemon_config.load([*flags, "--config-file", str(file)])
 
 
 def test_what_means_nothing_here_is_told(tmp_path: Path) -> None:

@@ -13,14 +13,15 @@ from api.errors import Conflict, Unauthorized, Unavailable
 from api.types.cluster import SwarmInit
 from api.types.dispatch import ManagerPeer, SessionMessage
 from base.clock import NS
+from ca.autolock import FILE as LOCK_FILE
+from ca.autolock import Vault, new_unlock_key
 from ca.tls import channel
-from ca.vault import FILE as LOCK_FILE
-from ca.vault import Vault, new_unlock_key
 from daemon.commands.backup import restore, take
 from daemon.swarm import splitbrain
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
-from manager import archive, raftkeys
-from manager.logfiles import logs_set_aside
+from manager import logarchive
+from manager.cluster import raftkeys
+from manager.cluster.logfiles import logs_set_aside
 from manager.recovery import check_log
 from tests.unit.daemon.nodes import Node, join_as_manager, until
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
@@ -137,12 +138,12 @@ async def test_autolock_covers_a_log_that_was_set_aside(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         await swarm.first.kill()
     directory, scratch = swarm.first.directory, tmp_path / "scratch"
-    archive.set_aside(directory)
+    logarchive.set_aside(directory)
     (aside,) = logs_set_aside(directory)
     vault, first, second = Vault(directory / "certificates"), new_unlock_key(), new_unlock_key()
     for unlock_key in (first, second):
         vault.lock(unlock_key)
-        archive.reseal(directory, vault)
+        logarchive.reseal(directory, vault)
     vault.remove()  # as after a demotion
     for wrong in ("", first):
         with pytest.raises(Unauthorized):

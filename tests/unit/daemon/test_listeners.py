@@ -12,7 +12,8 @@ import pytest
 
 from api.errors import Conflict
 from api.server.app import App
-from daemon import config, listeners
+from daemon import listeners
+from daemon.config import settings as daemon_config
 
 
 @pytest.mark.parametrize(
@@ -39,7 +40,7 @@ async def test_who_opens_this_machine_unasked_has_time_to_think(
     monkeypatch.setattr(listeners, "listen_on", listen_on)  # nothing is opened by a test
     monkeypatch.setattr(listeners, "SECOND_THOUGHTS_S", 0.01)
     (tmp_path / "daemon.json").write_text(json.dumps(settings))
-    found = config.load(["--config-file", str(tmp_path / "daemon.json")])
+    found = daemon_config.load(["--config-file", str(tmp_path / "daemon.json")])
     await listeners.listen(App([], server_name="x"), found)
     assert opened == [(found.hosts[0].split(":")[1][2:], warnings)]
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from daemon import readiness
-from daemon.readiness import ServiceManager
+from daemon import systemd
+from daemon.systemd import ServiceManager
 
 
 def test_messages_reach_the_manager_and_no_child_inherits_its_socket(
@@ -48,17 +48,17 @@ def test_nobody_listens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog:
 async def test_systemd_says_whether_the_host_goes_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, ends: bool
 ) -> None:
-    monkeypatch.setattr(readiness, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(systemd, "SYSTEMD", tmp_path)
     program = tmp_path / "systemctl"
     program.write_text(f"#!/bin/sh\ntest $1 = is-system-running && echo {state}; exit 1\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
-    assert await readiness.host_ends() is ends
+    assert await systemd.host_ends() is ends
 
 
 async def test_without_systemd_only_the_daemon_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "SYSTEMD", tmp_path / "none")
-    assert not await readiness.host_ends()
-    monkeypatch.setattr(readiness, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(systemd, "SYSTEMD", tmp_path / "none")
+    assert not await systemd.host_ends()
+    monkeypatch.setattr(systemd, "SYSTEMD", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert not await readiness.host_ends()
+    assert not await systemd.host_ends()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from daemon.remapping import free_range, ranges_of
+from daemon.userns import free_range, ranges_of
 
 TEXT = "joe:300000:65536\n1000:200000:1000\nann:100000:65536\n\nbroken\njoe:x:1\n"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from daemon.swarm.tasks import EngineImages
+from daemon.swarm.executor import EngineImages
 from tests.unit.images.archives import TestImage, digest_of, files, two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer

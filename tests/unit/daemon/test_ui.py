@@ -17,12 +17,12 @@ from aiohttp import web
 from api.errors import Forbidden, NotInSwarm
 from api.server.app import App
 from api.server.http import Route
-from base.line import Line
+from base.ipc.channel import Line
 from daemon.commands.open import link
 from daemon.ui import wire
 from daemon.ui.address import certified, found_at
 from daemon.ui.allowed import is_allowed
-from daemon.ui.desk import Desk
+from daemon.ui.backend import Desk
 from daemon.ui.server import HEADER, Page, read_files
 from daemon.ui.sessions import IDLE_S, KEY_S, Sessions
 from tests.unit.registry.test_certificates import Authority

@@ -12,12 +12,12 @@ import pytest
 from aiohttp import web
 
 from api.errors import InvalidArgument, Unavailable, Upstream
-from base.line import Line
+from base.ipc.channel import Line
 from daemon import stackcli
 from daemon.ui import stacks as stacks_module
 from daemon.ui import wire
+from daemon.ui.backend import Desk
 from daemon.ui.daemonapi import DaemonApi
-from daemon.ui.desk import Desk
 from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import newer
 

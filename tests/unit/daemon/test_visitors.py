@@ -7,7 +7,7 @@ from typing import Any
 
 from api.errors import Forbidden
 from api.server.authorization import Question
-from daemon.swarm.visitors import Visitors
+from daemon.swarm.tunnelapi import Visitors
 
 
 class Judge:

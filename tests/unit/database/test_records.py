@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from api.errors import Internal
-from worker.engine.database.late import Late
 from worker.engine.database.records import Delete, Put, Records
+from worker.engine.database.spool import Late
 
 
 class Thing(msgspec.Struct):

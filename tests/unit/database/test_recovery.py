@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from worker.engine.database import file as database
-from worker.engine.database.copies import Copies, Place, abandon, is_abandoned
+from worker.engine.database.mirror import Copies, Place, abandon, is_abandoned
 from worker.engine.database.records import Delete, Put, Records
 
 

@@ -17,7 +17,7 @@ from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, quoted
 from tests.differential.generator.survey import events, seen, untold
 from tests.differential.generator.values import drawn, read
-from worker.engine.builder.language.dockerfile import INSTRUCTIONS
+from worker.engine.builder.dockerfile.parser import INSTRUCTIONS
 
 
 def test_a_seed_draws_the_same_dockerfile() -> None:

@@ -14,11 +14,11 @@ from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.stream import LogOptions
-from api.types.use import Spent
+from api.types.usage import Spent
 from base.clock import NS, rfc3339nano
 from worker.engine.logs.entries import LogLine
+from worker.exec.dependencies import Payloads
 from worker.exec.logs import read
-from worker.exec.payloads import Payloads
 from worker.exec.step import Observation, Phase
 
 

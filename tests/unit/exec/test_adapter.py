@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from worker.exec.adapter import EngineAdapter
-from worker.exec.body import TASK_ID_LABEL
+from worker.exec.containerconfig import TASK_ID_LABEL
 
 
 class Containers:

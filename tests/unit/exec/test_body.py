@@ -9,7 +9,7 @@ from api.errors import InvalidArgument
 from api.types.container import CreateBody, Empty, HealthConfig, LogConfig
 from api.types.container import Ulimit as EngineUlimit
 from api.types.endpoint import PortBinding
-from api.types.generic import counted, named
+from api.types.genericresource import counted, named
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Endpoint, NetworkAttachment, Task
 from api.types.swarm import (
@@ -30,7 +30,7 @@ from api.types.swarm import (
     Ulimit,
     VolumeOptions,
 )
-from worker.exec.body import create_body, named_volumes
+from worker.exec.containerconfig import create_body, named_volumes
 
 
 def task(container: ContainerSpec, **rest: object) -> Task:

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, Unavailable
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.payload import Payload, PayloadSpec
+from api.types.secret import Payload, PayloadSpec
 from api.types.swarm import ConfigReference, ContainerSpec, Driver, FileTarget, SecretReference, TaskSpec
 from tests.unit.exec.engine import Box, FakeEngine
 from tests.unit.exec.test_controller import TASK, Driven, running
-from worker.engine.containers.root.handed import HandedFile
-from worker.exec.payloads import Payloads, used
+from worker.engine.containers.rootfs.secrets import HandedFile
+from worker.exec.dependencies import Payloads, used
 
 S = TaskState
 SPEC = ContainerSpec(

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from api.errors import InvalidArgument
-from base import disk
-from worker.engine.files import room
+from base import diskerrors
+from worker.engine.files import freespace
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.images.blobs import BlobStore
 
@@ -36,7 +36,7 @@ class Disk:
 @pytest.fixture
 def fake(monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
     fake = Disk()
-    monkeypatch.setattr("worker.engine.files.room.os.statvfs", fake.look)
+    monkeypatch.setattr("worker.engine.files.freespace.os.statvfs", fake.look)
     yield fake
     monkeypatch.undo()
 
@@ -60,22 +60,22 @@ def test_a_file_that_would_fill_the_disk_is_refused_at_its_header(fake: Disk, ro
         extract(archive_claiming(495 * MIB), root)
     assert refused.value.errno == errno.ENOSPC
     assert not list(tmp_path.iterdir())
-    assert "0.5 GB needed" in disk.told(refused.value)
+    assert "0.5 GB needed" in diskerrors.told(refused.value)
     for taken in (ExtractOptions(), ExtractOptions(may_fill=True)):
         with pytest.raises(InvalidArgument, match="unexpected end"):  # the header passes, and the content is missing
             extract(archive_claiming(480 * MIB if not taken.may_fill else 499 * MIB), root, taken)
 
 
 def test_many_small_files_count_and_the_disk_is_seldom_asked(fake: Disk) -> None:
-    writer = room.Room(Path("/"))
+    writer = freespace.Room(Path("/"))
     for _ in range(1000):
         writer.take(10)
     assert fake.looks == 1
     fake.free = 5 * MIB
-    for _ in range(room.STEP // (4096 + 10) - 1000):
+    for _ in range(freespace.STEP // (4096 + 10) - 1000):
         writer.take(10)
     assert fake.looks == 1
-    with pytest.raises(room.WouldFill):
+    with pytest.raises(freespace.WouldFill):
         writer.take(10 * MIB)
 
 
@@ -85,14 +85,14 @@ def test_a_blob_leaves_room_and_a_small_one_is_always_written(fake: Disk, tmp_pa
     fake.free = 5 * MIB
     store.put(b"a manifest")
     with store.writer() as writer:
-        with pytest.raises(room.WouldFill):
+        with pytest.raises(freespace.WouldFill):
             writer.expect(MIB)
         writer.write(bytes(7 * MIB))
-        with pytest.raises(room.WouldFill):
+        with pytest.raises(freespace.WouldFill):
             writer.write(bytes(MIB))
     assert not list((tmp_path / "tmp").iterdir())
 
 
 def test_what_stays_free() -> None:
-    assert room.kept(1000 * MIB) == 10 * MIB
-    assert room.kept(1 << 44) == 1 << 30
+    assert freespace.kept(1000 * MIB) == 10 * MIB
+    assert freespace.kept(1 << 44) == 1 << 30

@@ -13,11 +13,11 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.container import ContainerConfig, CreateBody
 from tests.unit.images.archives import digest_of, two_layers
-from worker.engine.containers.asked.config import merge_config
+from worker.engine.containers.config.config import merge_config
 from worker.engine.images.archive import Archive, Part
+from worker.engine.images.config import Settings
 from worker.engine.images.manifest import parse_manifest
 from worker.engine.images.model import ImageConfig, parse_config, stored_config
-from worker.engine.images.settings import Settings
 from worker.engine.plugins.config import parse as parse_plugin
 
 FIELDS = [field.encode_name for field in msgspec.structs.fields(Settings)]

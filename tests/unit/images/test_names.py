@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from worker.engine.images import names
+from worker.engine.images import reference as references
 
 DIGEST = "sha256:" + "ab" * 32
 
@@ -31,7 +31,7 @@ DIGEST = "sha256:" + "ab" * 32
     ],
 )
 def test_normal_and_familiar_form(text: str, normal: str, familiar: str) -> None:
-    reference = names.parse(text).tagged()
+    reference = references.parse(text).tagged()
     assert str(reference) == normal
     assert reference.familiar() == familiar
 
@@ -43,16 +43,16 @@ def test_normal_and_familiar_form(text: str, normal: str, familiar: str) -> None
 )  # fmt: skip
 def test_what_is_no_name(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid reference format"):
-        names.parse(text)
+        references.parse(text)
 
 
 def test_texts_that_clients_know() -> None:
     with pytest.raises(InvalidArgument, match=r"repository name \(library/.*\) must be lowercase"):
-        names.parse("Busybox")
+        references.parse("Busybox")
     with pytest.raises(InvalidArgument, match="cannot specify 64-byte hexadecimal strings"):
-        names.parse("ab" * 32)
+        references.parse("ab" * 32)
     with pytest.raises(InvalidArgument, match="must not be more than 255 characters"):
-        names.parse("a" * 256)
+        references.parse("a" * 256)
 
 
 _component = st.from_regex(r"[a-z0-9]{1,8}([._-][a-z0-9]{1,8})?", fullmatch=True)
@@ -64,6 +64,6 @@ _component = st.from_regex(r"[a-z0-9]{1,8}([._-][a-z0-9]{1,8})?", fullmatch=True
     st.sampled_from(["", ":v1", f"@{DIGEST}"]),
 )
 def test_familiar_and_normal_forms_mean_the_same(domain: str, path: str, suffix: str) -> None:
-    reference = names.parse(domain + path + suffix)
-    assert names.parse(str(reference)) == reference
-    assert names.parse(reference.familiar()) == reference
+    reference = references.parse(domain + path + suffix)
+    assert references.parse(str(reference)) == reference
+    assert references.parse(reference.familiar()) == reference

@@ -17,7 +17,7 @@ from api.types.build import Attestation
 from tests.unit.images.archives import TestImage, files
 from tests.unit.images.conftest import Host
 from tests.unit.images.test_store import flat, put
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.model import REFERENCES, ReferenceRecord
 from worker.engine.images.platforms import HOST
 from worker.engine.images.service import ImageService
@@ -35,7 +35,7 @@ async def app(store: ImageStore) -> ImageService:
     """The name `app` stands for both."""
     await put(store, OWN)
     await put(store, OTHER)
-    await store.name(names.parse("app").tagged(), OWN.id, PLATFORMS)
+    await store.name(references.parse("app").tagged(), OWN.id, PLATFORMS)
     return ImageService(store)
 
 
@@ -64,7 +64,7 @@ async def test_the_last_name_takes_all_with_it(app: ImageService, host: Host) ->
     removed = flat(await store.remove("second:1"))
     assert removed[:2] == ["untagged second:1", f"deleted {OTHER.id}"]
     assert listed(app) == {OWN.id: ["own:latest"]}
-    await store.name(names.parse("app").tagged(), OWN.id, {})
+    await store.name(references.parse("app").tagged(), OWN.id, {})
     await store.remove(OWN.id, force=True)
     assert await host.files() == (set(), set())
 
@@ -201,7 +201,7 @@ async def test_an_archive_that_lacks_platforms(app: ImageService) -> None:
 async def test_attestations_stay_as_long_as_a_name_needs_them(store: ImageStore, host: Host) -> None:
     await put(store, OWN)
     told = {OWN.id: [Attestation("kind", b'{"seen": 1}', "a.json")]}
-    await store.name(names.parse("app").tagged(), OWN.id, {}, told)
+    await store.name(references.parse("app").tagged(), OWN.id, {}, told)
     await store.tag("app", "second", "1")
     await store.remove("app")
 

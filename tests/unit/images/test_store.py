@@ -15,7 +15,7 @@ from api.types.image import ImageRemoved
 from base.ids import short_id
 from tests.unit.images.archives import TestImage, files, member, tar, two_layers
 from tests.unit.images.conftest import Host
-from worker.engine.images import names
+from worker.engine.images import reference
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import ImageStore
 
@@ -27,7 +27,7 @@ CONTAINER = "c" * 64
 async def put(
     store: ImageStore, image: TestImage, *references: str, parent: str = "", built: bool = False, later: bool = False
 ) -> str:
-    named = [names.parse(text).tagged() for text in references]
+    named = [reference.parse(text).tagged() for text in references]
     async with store.ingest() as ingestion:
         for layer in image.layers:
             await ingestion.add_layer(await ingestion.put(layer))

@@ -23,8 +23,8 @@ from api.types.container import LogConfig
 from base.clock import rfc3339nano
 from tests.unit.authority import Authority
 from worker.engine.logs.drivers import connections, formats, options
-from worker.engine.logs.drivers.about import About, chosen, tag
 from worker.engine.logs.drivers.driver import Driver
+from worker.engine.logs.drivers.info import About, chosen, tag
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.jsonfile import PART_BYTES, JsonFileLog
 from worker.engine.logs.reader import LogReader

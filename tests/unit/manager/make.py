@@ -36,11 +36,11 @@ from api.types.swarm import (
 )
 from base.clock import NS
 from manager.controlapi.control import Control
-from manager.lookout import Lookout
 from manager.orchestrator.slots import Context
-from manager.picture import Pictures
+from manager.overview.nodehealth import Lookout
+from manager.overview.watch import Pictures
 from manager.store.store import Store
-from manager.visits import Visits
+from manager.tunnels import Visits
 
 counter = itertools.count(1)
 

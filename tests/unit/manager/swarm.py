@@ -24,13 +24,13 @@ from api.types.swarm import (
     SwarmSpec,
     TaskSpec,
 )
-from api.types.use import NodeUse
+from api.types.usage import NodeUse
 from base.clock import NS, SystemClock
 from base.supervise import TaskOwner, cancel_and_wait
 from ca.client import join
 from ca.identity import Identity
 from ca.tls import channel
-from manager.founding import found
+from manager.cluster.bootstrap import found
 from manager.manager import Manager, ManagerConfig
 from manager.store.store import Store
 from raft.node import RaftNode

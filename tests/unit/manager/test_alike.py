@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.swarm import ContainerSpec, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
-from manager.alike import alike
+from manager.spec.specequal import alike
 from tests.unit.manager import make
 
 BARE = TaskSpec(container_spec=ContainerSpec(image="busybox"))

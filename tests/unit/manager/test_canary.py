@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
-from manager.canary import check_canary, is_promotion
+from manager.labels.canary import check_canary, is_promotion
 from tests.unit.manager import make
 from tests.unit.manager.test_orchestrator import plan, replaced
 

@@ -45,12 +45,12 @@ from api.types.swarm import (
     UpdateConfig,
 )
 from manager import operations as ops
-from manager import phases
 from manager.controlapi import validate
 from manager.controlapi.control import with_reachability
 from manager.controlapi.defaults import filled
 from manager.controlapi.lookup import find_node, find_service, list_nodes, list_services, list_tasks
-from manager.controlapi.writes import Writes
+from manager.controlapi.mutations import Writes
+from manager.spec import updatestatus
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.unit.manager import make
@@ -320,7 +320,7 @@ async def test_the_same_spec_again_leaves_an_update_as_it_is() -> None:
         return find_service(store.view(), "web")
 
     changed = replace(spec(), task_template=make.template("busybox:2"))
-    began = replace(await update(changed), update_status=UpdateStatus(state=phases.UPDATING, started_at=5))
+    began = replace(await update(changed), update_status=UpdateStatus(state=updatestatus.UPDATING, started_at=5))
     await store.update(Component.ORCHESTRATOR, lambda batch: batch.put(began))
     again = await update(began.spec)
     assert (again.update_status, again.previous_spec) == (began.update_status, began.previous_spec)

@@ -14,7 +14,7 @@ import pytest
 
 from api.types.objects import NetworkAttachment, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import EndpointSpec, GlobalService, PortConfig, ServiceMode, UpdateConfig
-from manager.labels import REBALANCE
+from manager.labels.definitions import REBALANCE
 from manager.orchestrator import loop
 from manager.orchestrator.plan import ServicePlan, plan_service
 from manager.orchestrator.slots import Context, is_dirty

@@ -24,8 +24,8 @@ from api.types.dispatch import (
 from api.types.objects import Node, NodeDescription, NodeState, Task, TaskState, TaskStatus
 from base.supervise import TaskOwner
 from manager.dispatcher.assignments import difference, same_order, wanted
+from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.dispatcher.liveness import Liveness
-from manager.dispatcher.service import Dispatcher, host_of
 from manager.dispatcher.statuses import merged
 from manager.store.store import Store
 from manager.store.transitions import Component
@@ -284,7 +284,7 @@ async def test_a_removed_node_loses_its_session(bench: Bench) -> None:
 
 
 async def test_silence_makes_a_node_down_and_ends_its_session(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.dispatcher.service.CHECK_S", 0.005)
+    monkeypatch.setattr("manager.dispatcher.dispatcher.CHECK_S", 0.005)
     clock = bench.store.clock
     assert isinstance(clock, make.Clock)
 

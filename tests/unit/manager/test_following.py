@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from api.types.objects import Service
-from api.types.payload import Config, PayloadSpec
+from api.types.secret import Config, PayloadSpec
 from api.types.swarm import ConfigReference, ContainerSpec, FileTarget, ServiceSpec, TaskSpec
 from base.supervise import TaskOwner
-from manager.following import Follower, stem
-from manager.labels import FOLLOW
+from manager.configrollout import Follower, stem
+from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.unit.manager.test_store import new_store

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.generic import GenericResource, counted, environment, named, parse
+from api.types.genericresource import GenericResource, counted, environment, named, parse
 from api.types.objects import Node, Task, TaskState
 from api.types.swarm import ResourceRequirements, Resources
 from manager.controlapi.validate import service_spec

@@ -10,9 +10,9 @@ from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest, DetachRequest
 from api.types.levels import LEVEL
 from api.types.objects import Guest, ManagerStatus, Node, NodeDescription, NodeStatus, SwarmNetwork
+from manager.attachments import Guests
 from manager.controlapi.networks import check_unused
 from manager.dispatcher.networks import NetworkTruth
-from manager.guests import Guests
 from manager.store.memory import Memory
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component

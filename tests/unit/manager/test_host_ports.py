@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api import errors
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire.cures import cure
+from api.wire.hints import cure
 from manager import operations as ops
 from manager.allocator.networks import wanted_networks
 from manager.allocator.ports import allocate, is_allocated

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from api import errors
-from api.server.overlay_views import attachment_view, overlay_view
+from api.server.convert.overlay import attachment_view, overlay_view
 from api.types.objects import (
     ManagerStatus,
     NetworkAttachment,
@@ -20,10 +20,10 @@ from api.types.swarm import Driver, EndpointSpec, IPAMOptions, IPAMPool, Network
 from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import INGRESS
-from manager.controlapi.upgrading import check_joiner
-from manager.controlapi.writes import Writes
+from manager.controlapi.featurelevel import check_joiner
+from manager.controlapi.mutations import Writes
+from manager.convergence import Settling, node_settled
 from manager.dispatcher.networks import NetworkTruth
-from manager.settling import Settling, node_settled
 from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.model import Model

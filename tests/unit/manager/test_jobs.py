@@ -8,7 +8,7 @@ import pytest
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import GlobalJob, ReplicatedJob, RestartPolicy, ServiceMode
 from manager.controlapi.counts import count_tasks
-from manager.iterations import next_iteration
+from manager.cron.jobiteration import next_iteration
 from manager.store.store import Batch
 from tests.unit.manager import make
 from tests.unit.manager.model import Model

@@ -12,7 +12,7 @@ from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import ManagerStatus, Node, TaskState
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from manager import operations as ops
-from manager.controlapi.upgrading import check_joiner
+from manager.controlapi.featurelevel import check_joiner
 from manager.scheduler.decide import decide
 from manager.store.transitions import Component
 from tests.unit.manager import make

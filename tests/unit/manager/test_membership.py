@@ -12,8 +12,8 @@ import pytest
 from api.errors import Conflict, Unavailable
 from api.types.objects import ManagerStatus, Node
 from api.types.swarm import NodeSpec
-from manager import membership
-from manager.membership import Membership
+from manager.cluster import membership
+from manager.cluster.membership import Membership
 from raft.errors import LeadershipLost
 from raft.node import RaftNode
 from raft.status import Member

@@ -41,11 +41,11 @@ from api.types.swarm import (
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import Addresses, Exhausted, allocate_network, attach, with_virtual_ips
 from manager.controlapi import networks as control
+from manager.dispatcher.assignmentset import Orders
 from manager.dispatcher.draining import HOLD_S, LINGER_S, SETTLE_S, Draining
 from manager.dispatcher.networks import NetworkTruth, NodeNetworks, network_difference
-from manager.dispatcher.orders import Orders
-from manager.driveroptions import inner_mtu
-from manager.servicelabels import check_labels
+from manager.labels.validate import check_labels
+from manager.spec.driveroptions import inner_mtu
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component

@@ -14,9 +14,9 @@ from api.types.dispatch import AttachRequest
 from api.types.objects import ManagerStatus, NetworkAttachment, SwarmNetwork, TaskState
 from api.types.swarm import Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from manager.allocator.networks import Addresses, allocate_network, attach
+from manager.attachments import Guests
 from manager.controlapi import networks as control
-from manager.controlapi.upgrading import check_joiner
-from manager.guests import Guests
+from manager.controlapi.featurelevel import check_joiner
 from manager.scheduler.decide import decide
 from tests.unit.manager import make
 from tests.unit.manager.test_controlapi import api

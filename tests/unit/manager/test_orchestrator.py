@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.server.views import task_view
-from api.types.generic import counted
+from api.server.convert.swarm import task_view
+from api.types.genericresource import counted
 from api.types.objects import Meta, Node, NodeState, Service, Task, TaskState, TaskStatus, UpdateStatus
 from api.types.swarm import GlobalService, RestartPolicy, ServiceMode, UpdateConfig
 from base.clock import NS

@@ -8,7 +8,7 @@ import pytest
 from api.errors import Internal
 from api.types.dispatch import AssignmentsMessage
 from api.types.swarm import ContainerSpec, TaskSpec
-from manager.dispatcher.parts import parts
+from manager.dispatcher.chunks import parts
 from tests.unit.manager import make
 from worker.agent.session import joined
 

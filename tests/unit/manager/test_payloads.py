@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api import errors
-from api.server.routers.payload import view
+from api.server.routers.secret import view
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import ManagerStatus, TaskState
-from api.types.payload import Kind, Payload, PayloadSpec, SecretBody
+from api.types.secret import Kind, Payload, PayloadSpec, SecretBody
 from api.types.swarm import (
     ConfigReference,
     ContainerSpec,
@@ -26,10 +26,10 @@ from api.types.swarm import (
     TaskSpec,
 )
 from manager import operations as ops
-from manager.controlapi.payloads import DATA_BYTES, PayloadWrites, find, select
-from manager.controlapi.upgrading import check_joiner
-from manager.dispatcher.parts import parts
-from manager.dispatcher.payloads import difference, needed
+from manager.controlapi.featurelevel import check_joiner
+from manager.controlapi.secrets import DATA_BYTES, PayloadWrites, find, select
+from manager.dispatcher.chunks import parts
+from manager.dispatcher.secrets import difference, needed
 from manager.store.memory import Memory, Snapshot
 from manager.store.store import Store
 from manager.store.tables import SECRETS, TABLES

@@ -13,19 +13,19 @@ import pytest
 
 from api.errors import Unavailable
 from api.types.objects import Certificate, Node, Task, TaskState, UpdateStatus
-from api.types.picture import PictureMessage, TaskMark, Trouble, UseMark
+from api.types.overview import PictureMessage, TaskMark, Trouble, UseMark
 from api.types.swarm import Placement
-from api.types.use import NodeUse
+from api.types.usage import NodeUse
 from base.supervise import cancel_and_wait
 from ca.certificates import create_root
-from manager import picture
-from manager.marks import changed, updating
+from manager.events import tell_reachability
 from manager.orchestrator.progress import Progress, progress
-from manager.picture import Pictures
+from manager.overview import watch
+from manager.overview.summaries import changed, updating
+from manager.overview.watch import Pictures
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.telling import tell_reachability
 from tests.unit.manager.make import Clock, node, service, task, template
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
@@ -184,8 +184,8 @@ async def test_a_stream_ends_with_its_manager(tmp_path: Path) -> None:
 
 
 async def test_a_reader_who_falls_behind_begins_anew(monkeypatch: pytest.MonkeyPatch) -> None:
-    reader = picture._Reader()
-    monkeypatch.setattr(picture, "BEHIND_BYTES", 10)
+    reader = watch._Reader()
+    monkeypatch.setattr(watch, "BEHIND_BYTES", 10)
     reader.begun = True
     reader.put(b"x" * 6)
     assert reader.begun

@@ -12,7 +12,7 @@ from api.types.objects import Cluster, NodeState, Service, Task, TaskState, Upda
 from api.types.swarm import SwarmSpec
 from base.clock import NS
 from manager.controlapi.validate import service_spec, swarm_spec
-from manager.labels import REBALANCE
+from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
 from manager.orchestrator.rebalancer import preview
 from tests.unit.manager import make

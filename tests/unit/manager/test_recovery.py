@@ -24,11 +24,11 @@ from ca import certificates
 from ca.client import renew
 from ca.tls import channel
 from manager import operations as ops
-from manager.founding import own_identity
+from manager.cluster.bootstrap import own_identity
+from manager.cluster.raftconfig import DEFAULT, raft_settings
+from manager.cluster.raftkeys import FILE, ROTATE_AGE_NS, RaftKeys
 from manager.manager import raft_keys
-from manager.raftkeys import FILE, ROTATE_AGE_NS, RaftKeys
 from manager.recovery import fault_of_log, found_anew, lay_log_aside
-from manager.settings import DEFAULT, raft_settings
 from raft.core.membership import decode
 from raft.core.messages import EntryKind, Message
 from raft.node import RaftNode

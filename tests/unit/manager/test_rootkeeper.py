@@ -15,7 +15,7 @@ from ca import rotation
 from ca.certificates import create_root
 from ca.tokens import root_digest
 from manager import operations as ops
-from manager.rootkeeper import RootKeeper
+from manager.cluster.rootrotation import RootKeeper
 from manager.store.proposer import MemoryProposer
 from manager.store.store import Store
 from manager.store.transitions import Component

@@ -13,7 +13,7 @@ import pytest_asyncio
 
 from api.server.app import App
 from api.server.routers import node, service, swarm, task
-from api.types.generic import parse
+from api.types.genericresource import parse
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
 from base.clock import NS

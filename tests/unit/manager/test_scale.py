@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as some
 
 from api.types.objects import Task, TaskState, TaskStatus
+from manager.dispatcher.dispatcher import concerned
 from manager.dispatcher.draining import Progress
-from manager.dispatcher.service import concerned
-from manager.dispatcher.signals import Signal, Signals
+from manager.dispatcher.wakeups import Signal, Signals
 from manager.orchestrator.loop import task_matters
 from manager.orchestrator.plan import plan_service
 from manager.store.memory import Change

@@ -12,13 +12,14 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec
-from api.types.use import TaskUse
+from api.types.usage import TaskUse
 from base.clock import NS
-from manager import phases, scaling
+from manager.autoscaler import decide as autoscaling
+from manager.autoscaler.decide import Look, check_scale, counted, look, next_step, scale
 from manager.controlapi import validate
-from manager.scaling import Look, check_scale, counted, look, next_step, scale
+from manager.events import attributes_of
+from manager.spec import updatestatus
 from manager.store.memory import Change
-from manager.telling import attributes_of
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 
@@ -27,7 +28,7 @@ WISH = "2-10 cpu=60%"
 
 def scaled(count: int | None, label: str = WISH, **more: object) -> Service:
     service = make.service(count, **more)  # type: ignore[arg-type]
-    return replace(service, spec=replace(service.spec, labels={scaling.SCALE: label}))
+    return replace(service, spec=replace(service.spec, labels={autoscaling.SCALE: label}))
 
 
 @pytest.mark.parametrize(
@@ -78,7 +79,7 @@ def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WIS
     """A look at tasks that keep so much of a processor busy."""
     tasks = [make.task(service, slot, updated=started) for slot in range(1, len(busy) + 1)]
     uses = {task.id: TaskUse(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
-    found = scale({scaling.SCALE: wish})
+    found = scale({autoscaling.SCALE: wish})
     assert found is not None
     return look(service, found, tasks, uses, 10_000 * NS, 0)
 
@@ -107,7 +108,7 @@ class World(NamedTuple):
 
 def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset()) -> World:
     """`load`: processors' worth of work at each look. `lost_at`: looks at which another leader begins."""
-    wish = scale({scaling.SCALE: WISH})
+    wish = scale({autoscaling.SCALE: WISH})
     assert wish is not None
     now, looks, counts = first, list[Look](), list[tuple[float, int]]()
     for turn, work in enumerate(load):
@@ -127,7 +128,7 @@ def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset())
 def test_it_grows_within_seconds_and_shrinks_after_minutes() -> None:
     grown = run([5.0] * 60, first=2).counts
     assert [number for _, number in grown] == [4, 7, 9]
-    assert grown[0][0] == scaling.GROW_S
+    assert grown[0][0] == autoscaling.GROW_S
     assert grown[-1][0] < 60
     shrunk = run([0.5] * 300, first=9).counts
     assert [number for _, number in shrunk] == [5, 3, 2]
@@ -149,11 +150,11 @@ def test_it_settles_under_any_steady_load_whoever_leads(seed: int) -> None:
     assert all(2 <= number <= 10 for _, number in counts)
     assert all(at < 2_500 for at, _ in counts), "the number still moves under the same load"
     for turn in lost:
-        assert not any(turn * 5 <= at < turn * 5 + scaling.GROW_S for at, _ in counts), "a new leader has jumped"
+        assert not any(turn * 5 <= at < turn * 5 + autoscaling.GROW_S for at, _ in counts), "a new leader has jumped"
 
 
 def test_a_number_out_of_range_is_brought_back_at_once() -> None:
-    wish = scale({scaling.SCALE: WISH})
+    wish = scale({autoscaling.SCALE: WISH})
     assert wish is not None
     assert next_step(wish, 1, []) == (2, "2 to 10 tasks are allowed")
     assert next_step(wish, 12, []) == (10, "2 to 10 tasks are allowed")
@@ -161,15 +162,15 @@ def test_a_number_out_of_range_is_brought_back_at_once() -> None:
 
 
 def test_nothing_moves_during_an_update_or_after_scaling_to_zero() -> None:
-    assert scaling.may_scale(scaled(2))
-    assert not scaling.may_scale(scaled(0))
-    for state, may in ((phases.UPDATING, False), (phases.PAUSED, False), (phases.COMPLETED, True)):
-        assert scaling.may_scale(scaled(2, update_status=UpdateStatus(state=state))) is may
+    assert autoscaling.may_scale(scaled(2))
+    assert not autoscaling.may_scale(scaled(0))
+    for state, may in ((updatestatus.UPDATING, False), (updatestatus.PAUSED, False), (updatestatus.COMPLETED, True)):
+        assert autoscaling.may_scale(scaled(2, update_status=UpdateStatus(state=state))) is may
 
 
 def test_a_step_is_told_with_its_reason_and_outlives_a_rollback() -> None:
     before = replace(scaled(2), previous_spec=scaled(2).spec)
-    after = scaling.scaled(before, 4, "cpu at 90%, 60% wanted", 5)
+    after = autoscaling.scaled(before, 4, "cpu at 90%, 60% wanted", 5)
     assert count(after.spec) == 4
     assert after.previous_spec is not None
     assert count(after.previous_spec) == 4
@@ -182,12 +183,12 @@ def test_a_step_is_told_with_its_reason_and_outlives_a_rollback() -> None:
 async def test_busy_tasks_get_company_also_under_a_new_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """From the counters of containers to the number in the service."""
     for name, value in (("GROW_S", 1.0), ("WARM_UP_S", 0.0)):
-        monkeypatch.setattr(scaling, name, value)
-    monkeypatch.setattr("manager.scaler.LOOK_EVERY_S", 0.3)
+        monkeypatch.setattr(autoscaling, name, value)
+    monkeypatch.setattr("manager.autoscaler.loop.LOOK_EVERY_S", 0.3)
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
         await swarm.add_manager("m3")
-        spec = replace(service_spec("web", 1), labels={scaling.SCALE: "1-4 cpu=50%"})
+        spec = replace(service_spec("web", 1), labels={autoscaling.SCALE: "1-4 cpu=50%"})
         for host in swarm.hosts.values():
             host.engine.busy = 0.8
         await swarm.first.control().create_service(spec)

@@ -12,8 +12,8 @@ from api.errors import InvalidArgument
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeState, NodeStatus, Task, TaskState
 from api.types.swarm import Driver, Placement, PlacementPreference, Platform, SpreadOver
 from base.clock import NS
-from manager import constraints
 from manager.scheduler.decide import Decision, decide
+from manager.spec import constraints
 from tests.unit.manager import make
 from tests.unit.manager.test_levels import at
 

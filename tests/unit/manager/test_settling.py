@@ -11,11 +11,11 @@ import pytest
 
 from api.types.objects import Service, SwarmNetwork, Task, TaskState, UpdateStatus
 from api.types.swarm import EndpointSpec, NetworkSpec, PortConfig, ServiceSpec
+from manager import convergence
 from manager import operations as ops
-from manager import settling
 from manager.allocator.loop import Allocator
-from manager.controlapi.writes import Writes
-from manager.settling import Settling, service_settled
+from manager.controlapi.mutations import Writes
+from manager.convergence import Settling, service_settled
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.unit.manager import make
@@ -89,7 +89,7 @@ async def test_an_update_has_begun_when_it_is_answered() -> None:
 
 
 async def test_what_can_not_be_had_is_not_waited_for_forever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settling, "SETTLE_S", 0.05)
+    monkeypatch.setattr(convergence, "SETTLE_S", 0.05)
     store, _ = new_store()
     async with asyncio.timeout(5):
         service_id = await handlers(store)[ops.CreateService](

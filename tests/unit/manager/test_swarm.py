@@ -13,7 +13,7 @@ from api.types.objects import NodeState, TaskState
 from api.types.swarm import CAConfig, NodeSpec, RestartPolicy
 from base.clock import NS
 from ca.client import renew
-from manager.founding import found
+from manager.cluster.bootstrap import found
 from manager.manager import Manager, ManagerConfig
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 

@@ -29,10 +29,10 @@ from api.types.swarm import (
     ServiceSpec,
     TaskSpec,
 )
+from manager.events import action_of, attributes_of, is_news, missed, tell_changes, tell_leaders
 from manager.store.memory import Change
 from manager.store.store import Batch
 from manager.store.transitions import Component
-from manager.telling import action_of, attributes_of, is_news, missed, tell_changes, tell_leaders
 from raft.status import LeadershipChange
 from tests.unit.manager.test_store import new_store
 

@@ -15,8 +15,8 @@ from api.types.objects import Meta, Service, Task, TaskState
 from api.types.swarm import ReplicatedJob, ReplicatedService, RestartPolicy, ServiceMode, ServiceSpec
 from base.clock import NS
 from manager.controlapi.validate import service_spec as validated
+from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, Timetable, is_due, timetable
 from manager.store.store import Store
-from manager.timetable import MISSED, OVERLAP, SCHEDULE, ZONE, Timetable, is_due, timetable
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 

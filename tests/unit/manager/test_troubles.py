@@ -9,15 +9,15 @@ import pytest
 from cryptography import x509
 
 from api.types.objects import Certificate, Node, NodeState, Service, Task, TaskState, UpdateStatus
-from api.types.picture import Trouble
+from api.types.overview import Trouble
 from api.types.swarm import UpdateConfig
-from api.types.use import NodeUse
+from api.types.usage import NodeUse
 from base.clock import NS
 from ca.certificates import create_root
-from manager.lookout import Falls
+from manager.overview.nodehealth import Falls
+from manager.overview.problems import Sight, is_sound, judge, of_service, with_reason
 from manager.store.memory import Memory
 from manager.store.view import View
-from manager.troubles import Sight, is_sound, judge, of_service, with_reason
 from tests.unit.manager import make
 
 NOW_S = 10_000

@@ -8,8 +8,8 @@ import pytest
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus, UpdateStatus
 from api.types.swarm import EndpointSpec, PortConfig, RestartPolicy, UpdateConfig
 from base.clock import NS
-from manager import phases
 from manager.orchestrator.slots import end
+from manager.spec import updatestatus
 from tests.unit.manager import make
 from tests.unit.manager.test_orchestrator import S, plan, replaced, summary
 
@@ -294,7 +294,7 @@ def test_a_rollback_of_ports_tries_a_slot_that_has_given_up_anew() -> None:
     """The service's endpoint follows a moment later."""
     once = make.template(restart=RestartPolicy(condition="none"))
     endpoint = Endpoint(ports=[PortConfig(target_port=80, published_port=8080)])
-    back = UpdateStatus(state=phases.ROLLING_BACK, started_at=10 * NS)
+    back = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=10 * NS)
     service = make.service(task=once, version=3, endpoint=endpoint, update_status=back)
     failed = make.task(service, 1, state=S.FAILED, created=5, version=2, spec=once)
     ended = msgspec.structs.replace(failed, desired_state=S.SHUTDOWN, endpoint=endpoint)

@@ -19,7 +19,7 @@ from api.server.app import App
 from api.server.authorization import Question
 from api.server.http import Route, hijack
 from api.server.routers import task_container
-from manager import visits
+from manager import tunnels
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
 
@@ -187,7 +187,7 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
 
 
 async def test_a_node_that_does_not_call_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(visits, "CALLED_S", 0.2)
-    monkeypatch.setattr("worker.agent.visits.Visited.heard", lambda *_: None)  # as an older release
+    monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
+    monkeypatch.setattr("worker.agent.tunnels.Visited.heard", lambda *_: None)  # as an older release
     status, told = await world.get("top")
     assert (status, "node w1 does not call" in told["message"]) == (503, True)

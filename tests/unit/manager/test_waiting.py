@@ -6,7 +6,7 @@ import msgspec
 
 from api.types.objects import Task, TaskState
 from base.clock import NS
-from manager.controlapi.waiting import waiting
+from manager.controlapi.pendingreasons import waiting
 from tests.unit.manager import make
 
 

@@ -9,9 +9,9 @@ from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalErro
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
 from api.wire.ipam import AddressPools
 from base.ids import hex_id
-from worker.engine.networks.catalog import Catalog, shown
 from worker.engine.networks.filters import matcher
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord
+from worker.engine.networks.store import Catalog, shown
 
 
 def plan(catalog: Catalog, name: str = "blue", **body: object) -> NetworkRecord:

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from worker.engine.networks.dns.responses import Forward, Reply, fits, read
+from worker.engine.networks.dns.responses import answer as answer_found
+from worker.engine.networks.dns.table import NameTable, split_link
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
-from worker.engine.networks.names.dns import Forward, Reply, fits, read
-from worker.engine.networks.names.dns import answer as answer_found
-from worker.engine.networks.names.table import NameTable, split_link
 
 ADDRESSES = {"web": ["10.0.0.2", "10.0.0.3"], "many": [f"10.1.0.{last}" for last in range(1, 200)]}
 

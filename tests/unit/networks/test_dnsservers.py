@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from worker.engine.networks.names import dnsservers
-from worker.engine.networks.names.dnsservers import DnsServers
-from worker.engine.networks.names.lookup import MESSAGE_BYTES_MAX, Asked, Found
+from worker.engine.networks.dns import serverlink
+from worker.engine.networks.dns.lookup import MESSAGE_BYTES_MAX, Asked, Found
+from worker.engine.networks.dns.serverlink import DnsServers
 
 
 class Process:
@@ -42,8 +42,8 @@ def connect() -> tuple[socket.socket, socket.socket]:
 async def test_a_process_gets_the_containers_that_the_last_one_never_took(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dnsservers, "Unprivileged", Process)
-    monkeypatch.setattr(dnsservers, "open_sockets", lambda _namespace: socket.socketpair())
+    monkeypatch.setattr(serverlink, "Unprivileged", Process)
+    monkeypatch.setattr(serverlink, "open_sockets", lambda _namespace: socket.socketpair())
     servers = DnsServers(tmp_path)
     await servers.start("one", tmp_path, lambda asked: Found(asked.number, ["10.0.0.2"], None, []))
     first, second = connect(), connect()

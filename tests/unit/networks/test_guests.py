@@ -14,12 +14,12 @@ from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
 from tests.unit.networks.test_overlay import HERE, overlay, service, task
-from worker.engine.networks.catalog import Catalog
+from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
-from worker.engine.networks.overlay.guests import Guests
+from worker.engine.networks.overlay.attachments import Guests
 from worker.engine.networks.overlay.overlays import record_of
 from worker.engine.networks.overlay.state import OverlayState
-from worker.engine.parts import NetworkRequest
+from worker.engine.networks.store import Catalog
 
 
 class Swarm:

@@ -19,13 +19,13 @@ from base.ids import hex_id
 from tests.ports import free_port
 from tests.unit.networks.test_dns import answer
 from worker.engine.networks import addresses
-from worker.engine.networks.catalog import Catalog, shown
+from worker.engine.networks.dns.responses import Reply
+from worker.engine.networks.dns.table import NameTable
 from worker.engine.networks.firewall.rules import IPV6, bridges, bridges6, members, publish, unpublish
 from worker.engine.networks.kernel.conntrack import leads_to_port, within
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.names.dns import Reply
-from worker.engine.networks.names.table import NameTable
-from worker.engine.networks.ports import HostPorts, PortInUse, PortWish, wishes
+from worker.engine.networks.ports.allocator import HostPorts, PortInUse, PortWish, wishes
+from worker.engine.networks.store import Catalog, shown
 
 # --- addresses ------------------------------------------------------------------------------------------------------
 

@@ -9,10 +9,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.model import EndpointRecord, SandboxRecord
-from worker.engine.networks.names.files import write_hosts
-from worker.engine.networks.names.table import NameTable
-from worker.engine.networks.names.texts import (
+from worker.engine.networks.dns.etcfiles import (
     Resolver,
     check_dns,
     container_resolver,
@@ -22,6 +19,9 @@ from worker.engine.networks.names.texts import (
     parse_resolv_conf,
     usable_upstreams,
 )
+from worker.engine.networks.dns.files import write_hosts
+from worker.engine.networks.dns.table import NameTable
+from worker.engine.networks.model import EndpointRecord, SandboxRecord
 
 HOST = parse_resolv_conf(
     "# made by hand\nnameserver 127.0.0.53\nnameserver 192.0.2.53 ; the real one\nnameserver 2001:db8::1\n"

@@ -26,23 +26,24 @@ from api.types.dataplane import (
 )
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from lab.wait import until
-from worker.engine.networks import planning, wiring
-from worker.engine.networks.catalog import Catalog, shown
 from worker.engine.networks.endpoints import overlay_endpoint
-from worker.engine.networks.firewall.guard import Change, changes
 from worker.engine.networks.firewall.rules import ANY, ANY6
+from worker.engine.networks.firewall.watch import Change, changes
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
 from worker.engine.networks.kernel.netlink import attribute
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.listenaddresses import HostAddresses, addresses, number, place
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, SandboxRecord
-from worker.engine.networks.overlay import balancing, vxlan
-from worker.engine.networks.overlay.entrances import HostAddresses, addresses, number, place
-from worker.engine.networks.overlay.mesh import gate_targets, host_targets, relay_entries, udp_gone
+from worker.engine.networks.overlay import loadbalancer, vxlan
+from worker.engine.networks.overlay.ingress import gate_targets, host_targets, relay_entries, udp_gone
 from worker.engine.networks.overlay.overlays import record_of
-from worker.engine.networks.overlay.relay.table import Entry
 from worker.engine.networks.overlay.state import OverlayState, changed_backends, ended_tasks
+from worker.engine.networks.proxy.table import Entry
+from worker.engine.networks.sandbox import links as sandbox_links
+from worker.engine.networks.sandbox import plan as sandbox_plan
+from worker.engine.networks.store import Catalog, shown
 from worker.engine.syscalls import netns
 
 HERE, THERE = "192.168.0.1", "192.168.0.2"
@@ -168,10 +169,10 @@ def test_a_container_can_outlive_an_overlay_and_still_change_its_other_networks(
     box = SandboxRecord(
         id="b", container_id="c", container_name="/c", mode="bridge", directory="/d", endpoints=(gone, app, way_out)
     )
-    assert [plan.link for plan in wiring.plans(box, catalog, Path("/o"), vxlan.BRIDGE)] == ["app"]
+    assert [plan.link for plan in sandbox_links.plans(box, catalog, Path("/o"), vxlan.BRIDGE)] == ["app"]
     network = catalog.resolve("app")
-    assert planning.disconnected(box, network, catalog).endpoints == (gone, way_out)
-    assert planning.disconnected(replace(box, endpoints=(app, way_out)), network, catalog).endpoints == ()
+    assert sandbox_plan.disconnected(box, network, catalog).endpoints == (gone, way_out)
+    assert sandbox_plan.disconnected(replace(box, endpoints=(app, way_out)), network, catalog).endpoints == ()
 
 
 WEB = SandboxRecord(id="b", container_id="c" * 64, container_name="web.1.x", mode="bridge", directory="/d")
@@ -317,18 +318,18 @@ def test_changing_a_table_comes_to_the_same_as_writing_it_anew(
             for commands in transactions:
                 if commands:
                     context.run(commands)
-            tables = (context.run(f"list table {family} {balancing.TABLE}") for family in ("ip", "ip6"))
-            return balancing.tokens("".join(tables))
+            tables = (context.run(f"list table {family} {loadbalancer.TABLE}") for family in ("ip", "ip6"))
+            return loadbalancer.tokens("".join(tables))
         finally:
             context.free()
 
-    change = balancing.change_client(before, after)
-    changed = netns.in_new(lambda: listed(balancing.whole_client(before, ipv6=True), change))
-    anew = netns.in_new(lambda: listed(balancing.whole_client(after, ipv6=True)))
+    change = loadbalancer.change_client(before, after)
+    changed = netns.in_new(lambda: listed(loadbalancer.whole_client(before, ipv6=True), change))
+    anew = netns.in_new(lambda: listed(loadbalancer.whole_client(after, ipv6=True)))
     assert changed == anew
 
 
-MESH_STATES: list[dict[balancing.Entrance, list[tuple[str, int]]]] = [
+MESH_STATES: list[dict[loadbalancer.Entrance, list[tuple[str, int]]]] = [
     {},
     {("tcp", 80, "192.0.2.1"): [("10.1.0.3", 80)], ("udp", 53, "192.0.2.1"): [], ("tcp", 81): [("10.1.0.6", 8081)]},
     {("tcp", 80, "192.0.2.1"): [], ("tcp", 80, "192.0.2.2"): [("10.1.0.3", 80), ("10.1.0.4", 80)]},
@@ -343,7 +344,7 @@ MESH_STATES: list[dict[balancing.Entrance, list[tuple[str, int]]]] = [
 @pytest.mark.parametrize("before", MESH_STATES)
 @pytest.mark.parametrize("after", MESH_STATES)
 def test_changing_the_mesh_comes_to_the_same_as_writing_it_anew(
-    before: balancing.Publications, after: balancing.Publications
+    before: loadbalancer.Publications, after: loadbalancer.Publications
 ) -> None:
     def listed(table: str, *transactions: str) -> list[str]:
         context = Context()
@@ -351,17 +352,17 @@ def test_changing_the_mesh_comes_to_the_same_as_writing_it_anew(
             for commands in transactions:
                 if commands:
                     context.run(commands)
-            return balancing.tokens(context.run(f"list table ip {table}"))
+            return loadbalancer.tokens(context.run(f"list table ip {table}"))
         finally:
             context.free()
 
     for table, whole in (
-        ("shoal_mesh", lambda state: balancing.whole_mesh("shoal_mesh", state)),
-        (balancing.GATE, lambda state: balancing.whole_gate(state, "eth0")),
+        ("shoal_mesh", lambda state: loadbalancer.whole_mesh("shoal_mesh", state)),
+        (loadbalancer.GATE, lambda state: loadbalancer.whole_gate(state, "eth0")),
     ):
-        if table == balancing.GATE and any(len(key) == 3 for key in (*before, *after)):
+        if table == loadbalancer.GATE and any(len(key) == 3 for key in (*before, *after)):
             continue  # the gate's ports answer on all of its addresses
-        step = balancing.change_publications(table, before, after)
+        step = loadbalancer.change_publications(table, before, after)
         changed = netns.in_new(partial(listed, table, whole(before), step))
         assert changed == netns.in_new(partial(listed, table, whole(after)))
 
@@ -379,8 +380,8 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
         finally:
             context.free()
 
-    host = netns.in_new(lambda: listed(balancing.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh"))
-    gate = netns.in_new(lambda: listed(balancing.whole_gate(publications, "eth0"), balancing.GATE))
+    host = netns.in_new(lambda: listed(loadbalancer.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh"))
+    gate = netns.in_new(lambda: listed(loadbalancer.whole_gate(publications, "eth0"), loadbalancer.GATE))
     assert "0 : 10.0.0.1 . 80, 1 : 10.0.0.2 . 81" in host
     assert "elements = { 81 }" in host
     assert "masquerade" not in host, "the client's address is kept"
@@ -388,8 +389,8 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
 
 
 def test_two_listings_of_one_table_have_the_same_tokens() -> None:
-    assert balancing.tokens("{ 1 : a, 2 : b }") == balancing.tokens("{ 2 : b, 1 : a }")
-    assert balancing.tokens("{ 1 : a }") != balancing.tokens("{ 1 : b }")
+    assert loadbalancer.tokens("{ 1 : a, 2 : b }") == loadbalancer.tokens("{ 2 : b, 1 : a }")
+    assert loadbalancer.tokens("{ 1 : a }") != loadbalancer.tokens("{ 1 : b }")
 
 
 def test_hardware_addresses_follow_from_addresses() -> None:
@@ -423,11 +424,11 @@ def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
                 each.bind((address, 99))
                 each.settimeout(2)
             before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
-            apply_here(balancing.whole_client(before))
+            apply_here(loadbalancer.whole_client(before))
             client.connect(("10.5.0.2", 99))
             client.send(b"first")
             seen = [old.recv(9)]
-            apply_here(balancing.change_client(before, after))
+            apply_here(loadbalancer.change_client(before, after))
             others = forget_backends({"10.5.0.4"})
             forgotten = forget_backends({"10.5.0.3"})
             client.send(b"second")
@@ -461,15 +462,15 @@ def test_a_virtual_ipv6_address_leads_to_who_serves_it_now_and_refuses_without()
             for each, address in ((old, first), (new, second)):
                 each.bind((address, 99))
                 each.settimeout(2)
-            apply_here(balancing.whole_client({vip: (first,)}, ipv6=True))
+            apply_here(loadbalancer.whole_client({vip: (first,)}, ipv6=True))
             client.connect((vip, 99))
             client.send(b"one")
             seen = old.recv(9)
-            apply_here(balancing.change_client({vip: (first,)}, {vip: (second,)}))
+            apply_here(loadbalancer.change_client({vip: (first,)}, {vip: (second,)}))
             forgotten = forget_backends({first, "10.5.0.3"})
             client.send(b"two")
             seen += new.recv(9)
-        apply_here(balancing.change_client({vip: (second,)}, {vip: ()}))
+        apply_here(loadbalancer.change_client({vip: (second,)}, {vip: ()}))
         with socket.socket(socket.AF_INET6) as refused:
             refused.settimeout(2)
             refused.bind((first, 0))
@@ -490,7 +491,7 @@ def test_who_uses_a_port_again_is_not_led_to_a_task_that_is_gone() -> None:
             for last in (2, 3, 4):
                 route.add_address(1, f"10.5.0.{last}", 32)
         before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
-        apply_here(balancing.whole_client(before))
+        apply_here(loadbalancer.whole_client(before))
 
         @contextmanager
         def connected() -> Iterator[socket.socket]:
@@ -504,7 +505,7 @@ def test_who_uses_a_port_again_is_not_led_to_a_task_that_is_gone() -> None:
         with socket.create_server(("10.5.0.3", 99)) as old, connected() as client, old.accept()[0] as there:
             for end in (client, there):
                 end.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
-        apply_here(balancing.change_client(before, after))
+        apply_here(loadbalancer.change_client(before, after))
         with socket.create_server(("10.5.0.4", 99)) as new:
             with pytest.raises(ConnectionRefusedError), connected():
                 pass

@@ -13,11 +13,11 @@ from api.errors import NotSupported
 from api.types.dataplane import Overlay, OverlayChange, OverlayPool
 from base.clock import SystemClock
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.networks.catalog import Catalog
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.overlays import Overlays
+from worker.engine.networks.store import Catalog
 
 
 async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Path) -> None:

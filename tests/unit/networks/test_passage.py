@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from worker.engine.networks.firewall import legacy, passage
-from worker.engine.networks.firewall.passage import (
+from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.firewall.foreignrules import (
     PLACES,
     Chain,
     Place,
@@ -110,7 +110,7 @@ def test_which_bridges_lead_to_others_containers() -> None:
     ],
 )
 def test_whether_rules_of_others_decide_on_all_packets(theirs: Chain, decides: bool) -> None:
-    assert passage.decides(theirs, ["all-refused"]) is decides
+    assert foreignrules.decides(theirs, ["all-refused"]) is decides
 
 
 def test_links_with_a_gateway_behind_them() -> None:

@@ -12,13 +12,15 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
-from worker.engine.containers.life.joining import without_ipv6
-from worker.engine.networks import addresses, checking, planning, publishing
-from worker.engine.networks.catalog import Catalog
+from worker.engine.containers.lifecycle.namespaces import without_ipv6
+from worker.engine.interfaces import NetworkRequest
+from worker.engine.networks import addresses, validate
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.model import NetworkRecord, PoolRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.views import view
-from worker.engine.parts import NetworkRequest
+from worker.engine.networks.ports import mapper as port_mapper
+from worker.engine.networks.sandbox import plan as sandbox_plan
+from worker.engine.networks.sandbox.views import view
+from worker.engine.networks.store import Catalog
 
 TAKEN = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.9"))
 
@@ -42,7 +44,7 @@ def catalog() -> Catalog:
 def start(catalog: Catalog, *names: str, **wishes: EndpointSettings) -> SandboxRecord:
     endpoints = {name: wishes.get(name, EndpointSettings()) for name in names}
     request = NetworkRequest("c" * 64, "web", "web", mode=names[0], endpoints=endpoints)
-    return planning.sandbox(request, [catalog.resolve(name) for name in names], catalog, Path("/n"), "")
+    return sandbox_plan.sandbox(request, [catalog.resolve(name) for name in names], catalog, Path("/n"), "")
 
 
 def used(catalog: Catalog) -> dict[str, int]:
@@ -58,7 +60,7 @@ def test_a_container_that_can_not_have_all_its_addresses_has_none(catalog: Catal
 
 def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_hardware_address(catalog: Catalog) -> None:
     wish = EndpointSettings(mac_address="02-00-00-00-00-AA", aliases=["also"])
-    running = planning.connected(start(catalog, "one"), catalog.resolve("two"), wish, catalog)
+    running = sandbox_plan.connected(start(catalog, "one"), catalog.resolve("two"), wish, catalog)
     started = start(catalog, "one", "three", three=wish)
     late, early = running.endpoints[1], started.endpoints[1]
     assert (late.interface, late.aliases) == ("eth1", ("also", "c" * 12, "web"))
@@ -70,11 +72,11 @@ def test_what_a_running_container_can_not_join_or_leave(catalog: Catalog) -> Non
     running = start(catalog, "one")
     before = used(catalog)
     with pytest.raises(Forbidden, match="already exists in network one"):
-        planning.connected(running, catalog.resolve("one"), EndpointSettings(), catalog)
+        sandbox_plan.connected(running, catalog.resolve("one"), EndpointSettings(), catalog)
     with pytest.raises(Forbidden, match="sharing network namespace"):
-        planning.connected(replace(running, mode="host"), catalog.resolve("two"), EndpointSettings(), catalog)
+        sandbox_plan.connected(replace(running, mode="host"), catalog.resolve("two"), EndpointSettings(), catalog)
     with pytest.raises(NotFound, match="is not connected to network two"):
-        planning.disconnected(running, catalog.resolve("two"), catalog)
+        sandbox_plan.disconnected(running, catalog.resolve("two"), catalog)
     assert used(catalog) == before
 
 
@@ -84,21 +86,21 @@ def test_published_ports_follow_the_endpoints_that_are_left(catalog: Catalog) ->
         protocol="tcp", host_ip="0.0.0.0", host_port=80, container_ip=running.endpoints[0].address, container_port=80
     )
     running = replace(running, published=(port,))
-    assert publishing.led_on(running) == running
-    rest = publishing.led_on(planning.disconnected(running, catalog.resolve("one"), catalog))
+    assert port_mapper.led_on(running) == running
+    rest = port_mapper.led_on(sandbox_plan.disconnected(running, catalog.resolve("one"), catalog))
     assert [port.container_ip for port in rest.published] == ["10.2.0.2"], "an internal network publishes nothing"
-    left = planning.beyond(running, rest)
+    left = sandbox_plan.beyond(running, rest)
     assert ([made.network_name for made in left.endpoints], left.published) == (["one"], (port,))
-    last = publishing.led_on(planning.disconnected(rest, catalog.resolve("two"), catalog))
+    last = port_mapper.led_on(sandbox_plan.disconnected(rest, catalog.resolve("two"), catalog))
     assert last.published == ()
 
 
 def test_ports_are_shown_as_far_as_a_network_can_publish_them(catalog: Catalog) -> None:
     running = replace(start(catalog, "one"), exposed=("53/udp",))
     assert view(running).ports == {"53/udp": None}
-    alone = planning.disconnected(running, catalog.resolve("one"), catalog)
+    alone = sandbox_plan.disconnected(running, catalog.resolve("one"), catalog)
     assert view(alone).ports == {}
-    inside = planning.connected(alone, catalog.resolve("inner"), EndpointSettings(), catalog)
+    inside = sandbox_plan.connected(alone, catalog.resolve("inner"), EndpointSettings(), catalog)
     assert view(inside).ports == {}
 
 
@@ -125,8 +127,8 @@ def test_what_earlier_releases_took_is_refused_to_new_containers_alone(name: str
         wish = replace(wish, ipam_config=EndpointIPAMConfig(ipv4_address="10.1.1.1", link_local_ips=["10.1.1.1"]))
     request = NetworkRequest("c" * 64, "web", "web", mode=name, endpoints={name: wish})
     with pytest.raises(InvalidArgument, match=f"invalid config for network {name}"):
-        checking.check(request, made, NetworkConfig())
-    assert checking.check(request, made, NetworkConfig(), stored=True) == [network]
+        validate.check(request, made, NetworkConfig())
+    assert validate.check(request, made, NetworkConfig(), stored=True) == [network]
 
 
 def _later(**addresses: Any) -> dict[str, Any]:
@@ -148,13 +150,13 @@ def _later(**addresses: Any) -> dict[str, Any]:
 def test_a_missing_network_excuses_no_impossible_setting(catalog: Catalog, wish: dict[str, Any], text: str) -> None:
     request = NetworkRequest("c" * 64, "web", "web", mode="later", **wish)
     with pytest.raises(InvalidArgument, match=text):
-        checking.check(request, catalog, NetworkConfig())
+        validate.check(request, catalog, NetworkConfig())
 
 
 def test_any_address_may_be_asked_of_a_missing_network(catalog: Catalog) -> None:
     wish = _later(ipv4_address="192.0.2.9", ipv6_address="2001:db8::9", link_local_ips=["fe80::9"])
     with pytest.raises(NotFound, match="network later not found"):
-        checking.check(NetworkRequest("c" * 64, "web", "web", mode="later", **wish), catalog, NetworkConfig())
+        validate.check(NetworkRequest("c" * 64, "web", "web", mode="later", **wish), catalog, NetworkConfig())
 
 
 def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> None:
@@ -166,7 +168,7 @@ def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> Non
     made.add(both)
     request = NetworkRequest("c" * 64, "web", "web", mode="n")
     found = [
-        planning.sandbox(each, [both], made, Path("/n"), "").endpoints[0]
+        sandbox_plan.sandbox(each, [both], made, Path("/n"), "").endpoints[0]
         for each in (request, msgspec.structs.replace(request, without_ipv6=True))
     ]
     assert [(each.address6, each.gateway6) for each in found] == [("2001:db8::2", "2001:db8::1"), ("", "")]

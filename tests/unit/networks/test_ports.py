@@ -10,7 +10,15 @@ from api.errors import InvalidArgument, NotSupported
 from api.types.endpoint import PortBinding
 from tests.ports import free_port
 from worker.engine.networks.firewall.rules import ANY
-from worker.engine.networks.ports import EPHEMERAL, HostPorts, PortInUse, PortWish, parse_host_ports, parse_port, wishes
+from worker.engine.networks.ports.allocator import (
+    EPHEMERAL,
+    HostPorts,
+    PortInUse,
+    PortWish,
+    parse_host_ports,
+    parse_port,
+    wishes,
+)
 
 
 def test_wishes_in_order_of_ports() -> None:

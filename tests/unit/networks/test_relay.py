@@ -8,9 +8,9 @@ from collections import Counter
 
 import pytest
 
-from worker.engine.networks.overlay.relay.channel import Channel
-from worker.engine.networks.overlay.relay.header import header
-from worker.engine.networks.overlay.relay.table import MOST_TRIES, Entry, in_turn
+from worker.engine.networks.proxy.channel import Channel
+from worker.engine.networks.proxy.header import header
+from worker.engine.networks.proxy.table import MOST_TRIES, Entry, in_turn
 
 
 def test_the_header_is_as_the_format_says() -> None:

@@ -8,15 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from worker.engine.networks.config import NetworkConfig
+from worker.engine.networks.dns.files import follow_resolver, only_host_reaches, resolver_text, upstreams, write_files
+from worker.engine.networks.dns.table import NameTable
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
-from worker.engine.networks.names.files import (
-    follow_resolver,
-    only_host_reaches,
-    resolver_text,
-    upstreams,
-    write_files,
-)
-from worker.engine.networks.names.table import NameTable
 
 BOX = SandboxRecord(id="1", container_id="c", container_name="web", mode="bridge", directory="/nowhere")
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch stub.test\n"

@@ -7,8 +7,8 @@ from typing import BinaryIO
 
 import pytest
 
-from worker.engine.networks.kernel import links, spares
-from worker.engine.networks.kernel.spares import SPARES_MAX, Spares
+from worker.engine.networks.kernel import links, netnspool
+from worker.engine.networks.kernel.netnspool import SPARES_MAX, Spares
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ async def test_many_creations_make_few_namespaces(made: list[BinaryIO]) -> None:
 
 
 async def test_a_namespace_is_taken_once_or_given_up(made: list[BinaryIO], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spares, "GOOD_S", 0.05)
+    monkeypatch.setattr(netnspool, "GOOD_S", 0.05)
     kept = Spares()
     kept.expect()
     async with asyncio.timeout(10):

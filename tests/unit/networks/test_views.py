@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.types.endpoint import EndpointSettings
-from worker.engine.networks import views
+from worker.engine.networks.sandbox import views
 
 
 def test_aliases_on_a_network_that_was_removed_are_still_those_of_the_user() -> None:

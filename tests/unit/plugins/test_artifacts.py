@@ -17,7 +17,7 @@ from tests.unit.images.archives import digest_of, files, member, tar
 from tests.unit.plugins.test_config import LEAST
 from tests.unit.registry.server import RegistryServer
 from worker.engine.database.records import Records
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.manifest import DOCKER_LAYER, DOCKER_MANIFEST, PLUGIN_CONFIG
 from worker.engine.images.progress import silent
 from worker.engine.plugins.artifacts import Artifacts
@@ -65,7 +65,7 @@ def archive(**changes: object) -> bytes:
 
 async def test_made_pushed_collected_and_pulled(host: Host) -> None:
     async with RegistryServer() as registry:
-        reference = names.parse(f"{registry.host}/acme/p:1")
+        reference = references.parse(f"{registry.host}/acme/p:1")
         made = await host.artifacts.make(body(gzip.compress(archive(RootFS={"type": "layers", "diff_ids": ["x"]}))))
         assert (await host.artifacts.config(made)).description == "made"
         (layer,) = await host.artifacts.layers(made)
@@ -103,7 +103,7 @@ async def test_two_removals_at_a_time_collect_the_same(host: Host) -> None:
 
 async def test_a_tag_that_moves_to_what_asks_for_more(host: Host) -> None:
     async with RegistryServer() as registry:
-        modest, greedy = names.parse(f"{registry.host}/acme/p:1"), names.parse(f"{registry.host}/acme/p:2")
+        modest, greedy = references.parse(f"{registry.host}/acme/p:1"), references.parse(f"{registry.host}/acme/p:2")
         for reference, changes in ((modest, {}), (greedy, {"ipchost": True})):
             made = await host.artifacts.make(body(archive(**changes)))
             await host.artifacts.push(reference, made, None, silent)
@@ -132,7 +132,7 @@ async def test_dockerds_diff_ids_are_those_of_compressed_layers(host: Host) -> N
     async with RegistryServer() as registry:
         registry.blobs |= {digest_of(blob): blob for blob in (config, *packed)}
         registry.add_manifest("p", "latest", json.dumps(manifest).encode(), DOCKER_MANIFEST)
-        pulled = await host.artifacts.pull(names.parse(f"{registry.host}/p:latest"), None, None, silent)
+        pulled = await host.artifacts.pull(references.parse(f"{registry.host}/p:latest"), None, None, silent)
     lower, upper = await host.artifacts.layers(pulled)
     assert sorted(path.name for path in lower.iterdir()) == ["a", "b"]
     assert (upper / "b").read_bytes() == b"2"

@@ -12,9 +12,9 @@ import msgspec
 
 from api.rpc.client import CHANNEL_OPTIONS
 from api.rpc.server import chain_only, new_server, service
-from raft.contract import Applied
 from raft.core.limits import Limits
 from raft.errors import LeadershipLost, NotLeader
+from raft.interfaces import Applied
 from raft.node import RaftConfig, RaftNode
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.grpc import GrpcTransport

@@ -15,9 +15,9 @@ import pytest
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.rpc.client import CHANNEL_OPTIONS
-from raft.contract import RaftConfig
 from raft.core.messages import Append, Entry, EntryKind, Heartbeat, Message
 from raft.errors import NotLeader
+from raft.interfaces import RaftConfig
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.methods import MESSAGES, Envelope
 from tests.unit.raft.group import Group, Host

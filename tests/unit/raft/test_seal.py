@@ -12,7 +12,7 @@ from raft.core.membership import Membership, decode, encode
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored, first_member
 from raft.errors import StorageCorrupt
 from raft.recovery import found_anew
-from raft.storage.seal import KEY_BYTES, KeyRing
+from raft.storage.encryption import KEY_BYTES, KeyRing
 from raft.storage.sqlite import SqliteStorage
 
 KEY = os.urandom(KEY_BYTES)

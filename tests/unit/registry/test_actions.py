@@ -14,11 +14,11 @@ from tests.actions_service import READ, WRITE, ActionsService, token
 from tests.unit.images.conftest import Host
 from tests.unit.images.test_store import put
 from tests.unit.registry.test_caching import STEPS, silent
-from worker.engine.registry import actionscache
-from worker.engine.registry.actions import next_key, service_of
-from worker.engine.registry.caching import MadeStep
-from worker.engine.registry.records import Key, Link
 from worker.engine.registry.registries import Registries
+from worker.engine.remotecache import ghaclient
+from worker.engine.remotecache.chains import Key, Link
+from worker.engine.remotecache.gha import next_key, service_of
+from worker.engine.remotecache.manifest import MadeStep
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 BRANCH, MAIN = "refs/heads/change", "refs/heads/main"
@@ -72,8 +72,8 @@ async def test_a_large_layer_goes_in_blocks(
     stack: AsyncExitStack,
 ) -> None:
     state, address = service
-    monkeypatch.setattr(actionscache, "_AT_ONCE_BYTES_MAX", 0)
-    monkeypatch.setattr(actionscache, "_BLOCK_BYTES", 50)
+    monkeypatch.setattr(ghaclient, "_AT_ONCE_BYTES_MAX", 0)
+    monkeypatch.setattr(ghaclient, "_BLOCK_BYTES", 50)
     made = await put(host.store, STEPS[0])
     await registries.write_service_cache(settings(address), [made], silent)
     assert state.calls.count("PUT blocklist") == 3
@@ -86,7 +86,7 @@ async def test_an_index_of_another_build_that_never_came(
     host: Host, registries: Registries, service: tuple[ActionsService, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state, address = service
-    monkeypatch.setattr(actionscache, "_OTHERS_S", 0.0)
+    monkeypatch.setattr(ghaclient, "_OTHERS_S", 0.0)
     made = await put(host.store, STEPS[0])
     await registries.write_service_cache(settings(address), [made], silent)
     state.entries[-1].finished = False

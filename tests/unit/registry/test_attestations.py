@@ -17,7 +17,7 @@ from tests.unit.images.conftest import Host
 from tests.unit.images.test_archives import docker_archive
 from tests.unit.registry.server import RegistryServer
 from worker.engine.files import limits
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.attestations import attach
 from worker.engine.images.platforms import HOST, parse_platform
 from worker.engine.images.progress import silent
@@ -49,7 +49,7 @@ def publish(registry: RegistryServer, name: str, *images: TestImage, told: bool 
         size = len(image.manifest())
         entries.append({"mediaType": kind, "digest": digest, "size": size, "platform": where, "urls": []})
         if told:
-            more = attach(digest, [names.parse("some/name:1")], parse_platform(f"linux/{platform}"), [TOLD])
+            more = attach(digest, [references.parse("some/name:1")], parse_platform(f"linux/{platform}"), [TOLD])
             registry.blobs |= more.blobs
             registry.add_manifest(name, "x", more.manifest, MANIFEST)
             attached.append(more.entry)
@@ -177,7 +177,7 @@ async def test_statements_of_a_build_in_an_archive(
 ) -> None:
     name = f"{registry.host}/app:1"
     await images.load(stream(docker_archive(OWN, "old:1")), silent)
-    await host.store.name(names.parse(name), OWN.id, {}, {OWN.id: [TOLD]})
+    await host.store.name(references.parse(name), OWN.id, {}, {OWN.id: [TOLD]})
     archive = b"".join([piece async for piece in images.save([name], layout=True)])
     for each in (name, "old:1"):
         await images.remove(each, force=False, prune=True)

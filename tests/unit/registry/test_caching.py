@@ -17,7 +17,9 @@ from tests.unit.images.test_store import put
 from tests.unit.registry.server import RegistryServer
 from worker.engine.files import limits
 from worker.engine.images.manifest import Manifest
-from worker.engine.registry.caching import (
+from worker.engine.registry.registries import Registries
+from worker.engine.remotecache.chains import Key, Link, Record, Result
+from worker.engine.remotecache.manifest import (
     CACHE_CONFIG,
     INLINE,
     KnownLayer,
@@ -29,8 +31,6 @@ from worker.engine.registry.caching import (
     steps_within,
     with_steps,
 )
-from worker.engine.registry.records import Key, Link, Record, Result
-from worker.engine.registry.registries import Registries
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 

@@ -17,8 +17,8 @@ from tests.unit.authority import Authority
 from tests.unit.images.archives import two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
-from worker.engine.images.names import parse
 from worker.engine.images.progress import silent
+from worker.engine.images.reference import parse
 from worker.engine.registry import endpoints as endpoints_module
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import RegistryConfig

@@ -13,11 +13,11 @@ from aiohttp.test_utils import TestServer
 from api.errors import InvalidArgument, ShoalError, Upstream
 from tests.actions_service import READ, token
 from tests.unit.registry.server import RegistryServer
-from worker.engine.registry.actions import service_of
-from worker.engine.registry.caching import INLINE, read_config, steps_within
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.registry.search import search
+from worker.engine.remotecache.gha import service_of
+from worker.engine.remotecache.manifest import INLINE, read_config, steps_within
 
 DEPTH = 20_000
 """Beyond Python's recursion limit, and within the size limits of all responses."""

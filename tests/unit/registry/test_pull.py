@@ -21,11 +21,11 @@ from tests.unit.images.archives import TestImage, digest_of, files, two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
 from worker.engine.files import limits
-from worker.engine.images.names import parse
 from worker.engine.images.platforms import parse_platform
-from worker.engine.registry.answers import wait_of
+from worker.engine.images.reference import parse
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
+from worker.engine.registry.responses import wait_of
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from worker.engine.registry.records import Key, Link, Record, Records, Result, written
+from worker.engine.remotecache.chains import Key, Link, Record, Records, Result, written
 
 OLD, NEW = Result(1, "2021-01-01T00:00:00Z"), Result(2, "2022-01-01T00:00:00Z")
 

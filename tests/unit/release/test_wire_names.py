@@ -10,7 +10,7 @@ from importlib import import_module
 import pytest
 
 from api import errors
-from api.rpc import faults
+from api.rpc import errors as rpc_errors
 from api.types.base import Record
 from api.types.dataplane import OverlayChange
 from api.types.objects import Signer
@@ -19,7 +19,7 @@ from daemon import stackcli
 from daemon.commands import COMMANDS
 from manager import forward, operations
 from tests.wirenames import pins, source
-from worker.engine.networks.overlay.relay import relays
+from worker.engine.networks.proxy import client
 from worker.engine.runtime import zygote_link
 
 NOT_ENCODED = {Record, operations.Operation, OverlayChange, Signer}
@@ -55,7 +55,7 @@ def test_wire_names_do_not_follow_class_names():
         for kind in names:
             kind.__name__ = "Renamed"
         assert forward._request(operations.RotateRoot()).method == "RotateRoot"
-        assert faults.to_status(errors.NotFound("no such node"))[1] == "NotFound: no such node"
+        assert rpc_errors.to_status(errors.NotFound("no such node"))[1] == "NotFound: no such node"
     finally:
         for kind, name in names.items():
             kind.__name__ = name
@@ -77,6 +77,6 @@ def test_commands_and_the_entry_point_exist():
 
 
 def test_programs_named_by_path_exist():
-    for path in (unprivileged.PROGRAM, stackcli.BECOME, relays.PROGRAM, zygote_link.SCRIPT):
+    for path in (unprivileged.PROGRAM, stackcli.BECOME, client.PROGRAM, zygote_link.SCRIPT):
         assert path.is_file()
-    assert relays.version(), "it reads the relay's files by name"
+    assert client.version(), "it reads the relay's files by name"

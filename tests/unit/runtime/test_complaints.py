@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Internal, InvalidArgument, NotFound, ShoalError
-from worker.engine.containers.life.start import exit_code_of
-from worker.engine.runtime.complaints import failure
+from worker.engine.containers.lifecycle.start import exit_code_of
+from worker.engine.runtime.errors import failure
 from worker.engine.runtime.monitor import last_message
 
 NOT_FOUND, NOT_EXECUTABLE, FAILED = 127, 126, 128

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from worker.engine.runtime import frames
-from worker.engine.runtime.cgroups import _counter_file
+from worker.engine.runtime.oom import _counter_file
 
 
 @given(

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from pathlib import Path
 
-from worker.engine.parts import STDOUT
+from worker.engine.interfaces import STDOUT
 from worker.engine.runtime import frames
 from worker.engine.runtime.process import MonitoredProcess
 

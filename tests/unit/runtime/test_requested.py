@@ -9,9 +9,9 @@ import pytest
 
 from api.errors import Conflict, InvalidArgument
 from api.types.container import DeviceRequest
-from worker.engine.runtime.edits import Edits, Hook, apply
+from worker.engine.runtime.cdi import NVIDIA_HOOK, edits
+from worker.engine.runtime.cdiedits import Edits, Hook, apply
 from worker.engine.runtime.host import device_node
-from worker.engine.runtime.requested import NVIDIA_HOOK, edits
 
 GPU = [["gpu"]]
 

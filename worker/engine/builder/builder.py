@@ -16,26 +16,26 @@ from api.types.container import ContainerConfig, CreateBody
 from api.types.disk import CacheRecord
 from api.wire.pruning import Pruning
 from base.clock import Clock, parse_time
-from base.durations import LONG_S, Durations
+from base.histogram import LONG_S, Durations
 from worker.engine.builder.cache import chosen, over, steps
+from worker.engine.builder.cancel import Running
 from worker.engine.builder.classic import classic_build
 from worker.engine.builder.client import Client
+from worker.engine.builder.dockerfile.instructions import apply_changes
 from worker.engine.builder.job import Tools
-from worker.engine.builder.language.instructions import apply_changes
-from worker.engine.builder.running import Running
-from worker.engine.builder.solving import solve
+from worker.engine.builder.solver import solve
 from worker.engine.builder.steps.cachemounts import CacheMounts
 from worker.engine.builder.steps.committer import Committer, NewImage
 from worker.engine.builder.steps.runner import BuildContainers, remove_leftovers
 from worker.engine.builder.steps.workspace import Workspace
-from worker.engine.containers.asked.config import check_command, merge_config
+from worker.engine.containers.config.config import check_command, merge_config
 from worker.engine.containers.store import Container
-from worker.engine.images import names
-from worker.engine.images.names import Reference
+from worker.engine.images import reference as references
+from worker.engine.images.config import MAY_LACK
 from worker.engine.images.progress import Report
-from worker.engine.images.settings import MAY_LACK
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
-from worker.engine.parts import Events
+from worker.engine.interfaces import Events
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
 
@@ -218,7 +218,7 @@ class Builder:
 def _target(options: CommitOptions) -> Reference | None:
     if not options.repository:
         return None
-    target = names.combine(options.repository, options.tag)
+    target = references.combine(options.repository, options.tag)
     if target.digest:
         raise InvalidArgument("cannot commit to digest reference")
     return target

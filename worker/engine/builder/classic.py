@@ -15,20 +15,20 @@ from api.errors import InvalidArgument, NotFound, NotSupported
 from api.types.auth import AuthConfig
 from api.types.build import CONTEXT, BuildFailed, BuildRequest
 from base.ids import short_id
-from worker.engine.builder.building import build, declare_arguments
 from worker.engine.builder.context import Context, open_context
 from worker.engine.builder.contexts import Contexts
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.parser import parse
+from worker.engine.builder.dockerfile.stages import plan
 from worker.engine.builder.job import Job, Tools, login_for
-from worker.engine.builder.language.arguments import BuildArguments, automatic
-from worker.engine.builder.language.dockerfile import parse
-from worker.engine.builder.language.stages import plan
+from worker.engine.builder.progress import TextTeller
+from worker.engine.builder.stagegraph import build, declare_arguments
 from worker.engine.builder.steps.runner import CommandFailed, Runner
-from worker.engine.builder.telling import TextTeller
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import HOST, wanted_platform
 from worker.engine.images.progress import Message, Report
+from worker.engine.images.reference import Reference
 
 log = logging.getLogger(__name__)
 _QUIET_KEPT = 1000
@@ -139,7 +139,7 @@ def _sources(tools: Tools, named: Sequence[str]) -> list[str]:
 
 
 def _tag(text: str) -> Reference:
-    reference = names.parse(text).tagged()
+    reference = references.parse(text).tagged()
     if reference.digest:
         raise InvalidArgument("build tag cannot contain a digest")
     return reference

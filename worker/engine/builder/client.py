@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from api.types.auth import AuthConfig
-from worker.engine.registry.caching import Noted, Shelf
+from worker.engine.remotecache.manifest import Noted, Shelf
 
 
 class Step(Protocol):

@@ -19,13 +19,13 @@ from api.errors import InvalidArgument, Upstream
 from base.offload import Pool
 from base.text import decoded
 from worker.engine.builder import git
+from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
-from worker.engine.builder.language.globs import Ignored
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.extract import extract
-from worker.engine.files.intake import incoming
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.tarstream import TarReader
+from worker.engine.files.threadpipe import incoming
 
 DEFAULT_DOCKERFILE = "Dockerfile"
 IGNORE_FILE = ".dockerignore"

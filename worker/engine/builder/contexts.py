@@ -18,8 +18,8 @@ from api.types.build import CONTEXT
 from base.offload import Pool
 from worker.engine.builder.client import Asked
 from worker.engine.builder.context import IGNORE_FILE, read_text_file
-from worker.engine.builder.language.globs import patterns_of
-from worker.engine.images import names
+from worker.engine.builder.dockerfile.globs import patterns_of
+from worker.engine.images import reference as references
 from worker.engine.images.platforms import HOST, Platform
 
 
@@ -36,7 +36,7 @@ def named_context(contexts: Mapping[str, str], text: str, platform: Platform = H
     `docker.io/library/busybox:latest`, too. `platform`: the stage's, for an image that was built for several."""
     if text not in contexts:
         try:
-            text = names.parse(text).tagged().familiar().removesuffix(":latest")
+            text = references.parse(text).tagged().familiar().removesuffix(":latest")
         except InvalidArgument:
             return None
     return Named(text, contexts.get(f"{text}::{platform}", contexts[text])) if text in contexts else None

@@ -14,11 +14,11 @@ from yarl import URL
 
 from api.errors import InvalidArgument, Upstream
 from base.offload import Pool
-from base.trust import system_context
-from worker.engine.files.room import Room
-from worker.engine.registry.addresses import exact
-from worker.engine.registry.answers import no_connection
+from base.tlsclient import system_context
+from worker.engine.files.freespace import Room
 from worker.engine.registry.proxies import ProxiedRequest
+from worker.engine.registry.responses import no_connection
+from worker.engine.registry.urls import exact
 
 _CHUNK = 1 << 20
 _AS_IT_IS = {"Accept-Encoding": "identity"}

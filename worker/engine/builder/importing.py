@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Sequence
 
 from api.errors import InvalidArgument, Upstream
 from base.clock import rfc3339nano
+from worker.engine.builder.dockerfile.instructions import apply_changes
 from worker.engine.builder.downloads import is_web_address, requested
-from worker.engine.builder.language.instructions import apply_changes
 from worker.engine.files import limits
-from worker.engine.files.intake import gathered
-from worker.engine.images import names
+from worker.engine.files.threadpipe import gathered
+from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.model import minimal_config
 from worker.engine.images.platforms import HOST, wanted_platform
@@ -43,7 +43,7 @@ class Importer:
 
         Raises: InvalidArgument, Upstream.
         """
-        target = names.parse(reference).tagged() if reference else None
+        target = references.parse(reference).tagged() if reference else None
         if target is not None and target.digest:
             raise InvalidArgument("cannot import digest reference")
         config, made_for = apply_changes({}, changes), wanted_platform(platform) or HOST

@@ -13,22 +13,22 @@ from base.locks import KeyedLocks
 from base.offload import Pool
 from worker.engine.builder.client import Asked
 from worker.engine.builder.contexts import Contexts
-from worker.engine.builder.language.arguments import BuildArguments
-from worker.engine.builder.language.lint import Checks, Finding
-from worker.engine.builder.language.stages import Plan
+from worker.engine.builder.dockerfile.arguments import BuildArguments
+from worker.engine.builder.dockerfile.lint import Checks, Finding
+from worker.engine.builder.dockerfile.stages import Plan
 from worker.engine.builder.steps.cachemounts import CacheMounts
 from worker.engine.builder.steps.committer import Committer
 from worker.engine.builder.steps.runner import BuildContainers, Runner
 from worker.engine.builder.steps.workspace import Workspace
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.images.names import DEFAULT_DOMAIN
 from worker.engine.images.platforms import HOST, Platform
 from worker.engine.images.progress import Report
+from worker.engine.images.reference import DEFAULT_DOMAIN
 from worker.engine.images.store import ImageStore
-from worker.engine.registry.caching import KnownSteps, Noted
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
+from worker.engine.remotecache.manifest import KnownSteps, Noted
 
 
 class Tools(msgspec.Struct, frozen=True):
@@ -104,7 +104,7 @@ class Job(msgspec.Struct):
     async def pull(self, name: str, platform: Platform | None, report: Report) -> str:
         """Pull an image, with the client's login for its registry; returns its id. With BuildKit's protocol, names on
         this host stand for its own platform: an image for another platform gets none."""
-        login = await self.client.login(names.parse(name).tagged().domain)
+        login = await self.client.login(references.parse(name).tagged().domain)
         if self.classic:
             return await self.tools.registries.pull(name, login, report, platform)
         if platform is None or platform.usual == HOST:

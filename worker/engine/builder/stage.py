@@ -10,26 +10,26 @@ from api.errors import InvalidArgument, ShoalError
 from api.types.build import BuildFailed
 from base.ids import short_id
 from base.text import whole
-from worker.engine.builder import keys
-from worker.engine.builder.foreseeing import SCRATCH, Foresight
+from worker.engine.builder import cachekey
+from worker.engine.builder.cachekey import Files
+from worker.engine.builder.cacheprobe import SCRATCH, Foresight
+from worker.engine.builder.dockerfile import shell
+from worker.engine.builder.dockerfile.dependencies import origins_of
+from worker.engine.builder.dockerfile.evaluate import NOP, State, evaluate, join
+from worker.engine.builder.dockerfile.lint import Finding, other_platform, undeclared
+from worker.engine.builder.dockerfile.parser import BadLine, Instruction, parse_trigger
+from worker.engine.builder.dockerfile.stages import Stage, find, own_platform
+from worker.engine.builder.dockerfile.validate import look_ahead
 from worker.engine.builder.job import Job, warn
-from worker.engine.builder.keys import Files
-from worker.engine.builder.language import words
-from worker.engine.builder.language.ahead import look_ahead
-from worker.engine.builder.language.dockerfile import BadLine, Instruction, parse_trigger
-from worker.engine.builder.language.evaluate import NOP, State, evaluate, join
-from worker.engine.builder.language.lint import Finding, other_platform, undeclared
-from worker.engine.builder.language.needs import origins_of
-from worker.engine.builder.language.stages import Stage, find, own_platform
+from worker.engine.builder.progress import Teller
 from worker.engine.builder.steps import copystep, runstep, sources
-from worker.engine.builder.steps.layering import Layering, opened
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.layers import Layering, opened
 from worker.engine.builder.steps.runner import CommandFailed
-from worker.engine.builder.telling import Teller
+from worker.engine.images.config import defaults
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform, wanted_platform
-from worker.engine.images.settings import defaults
-from worker.engine.parts import ImageView
+from worker.engine.interfaces import ImageView
 
 
 class StageBuild:
@@ -170,7 +170,7 @@ class StageBuild:
         """The argument of FROM with its variables replaced."""
         job, start = self._job, self._stage.start
         missing: set[str] = set()
-        name = words.expand(start.args[0], job.arguments.meta(), job.plan.escape, missing)
+        name = shell.expand(start.args[0], job.arguments.meta(), job.plan.escape, missing)
         self._warn(undeclared(sorted(missing), start.line, job.arguments.declared_meta()))
         if not name:
             raise InvalidArgument(f"base name ({start.args[0]}) should not be blank")
@@ -286,7 +286,7 @@ class StageBuild:
         if user:
             command[-1] += f" --chown={user}"
         place = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
-        files = keys.workdir(layers.files, place, user) if place else None
+        files = cachekey.workdir(layers.files, place, user) if place else None
         async with layers.turn(command, files=files) as done:
             if done:
                 return

@@ -21,11 +21,11 @@ from api.types.build import Attestation
 from base.clock import Clock
 from base.ids import hex_id
 from base.supervise import TaskOwner
-from worker.engine.buildkit.failures import Failed
+from worker.engine.buildkit.errors import Failed
 from worker.engine.buildkit.messages import Exporter, ReturnRequest
 from worker.engine.buildkit.progress import Progress
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.registry.caching import Noted
+from worker.engine.remotecache.manifest import Noted
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)

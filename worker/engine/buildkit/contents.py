@@ -10,9 +10,9 @@ from typing import Annotated, Final, TypeVar
 
 from api.errors import NotFound, Upstream
 from api.wire.protobuf import Message
-from worker.engine.buildkit.calls import Call
+from worker.engine.buildkit.grpcclient import Call
 from worker.engine.buildkit.session import Session
-from worker.engine.registry.caching import Reader
+from worker.engine.remotecache.manifest import Reader
 
 T = TypeVar("T")
 _SERVICE: Final = "/containerd.services.content.v1.Content"
@@ -44,7 +44,7 @@ class WriteRequest(Message):
 
 
 class Contents:
-    """Satisfies `worker.engine.registry.caching.Shelf`."""
+    """Satisfies `worker.engine.remotecache.manifest.Shelf`."""
 
     def __init__(self, session: Session, directory: str, *, kind: str = "local") -> None:
         """`directory`: as the client names it. `kind`: `oci` for images, "" for those that a build gives back."""

@@ -10,14 +10,14 @@ from typing import Protocol
 from api.types.build import BuildOutput, BuildRequest
 from base.clock import Clock
 from worker.engine.builder.steps.workspace import Workspace
-from worker.engine.buildkit.byrequest import ByRequest
+from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.buildkit.messages import BuildkitVersion, PlatformMessage, WorkerRecord
+from worker.engine.buildkit.postbuild import ByRequest
 from worker.engine.buildkit.relay import Stream
-from worker.engine.buildkit.requester import Places
 from worker.engine.buildkit.server import Server
 from worker.engine.buildkit.service import Service, Solver
 from worker.engine.buildkit.session import Sessions
-from worker.engine.buildkit.trees import Trees
+from worker.engine.buildkit.sessionclient import Places
 from worker.engine.buildkit.usage import Cache, Usage
 from worker.engine.images.platforms import HOST
 from worker.engine.images.progress import Report

@@ -13,7 +13,7 @@ import msgspec
 
 from api.errors import NotFound, ShoalError
 from base.clock import Clock, rfc3339nano
-from worker.engine.buildkit.failures import Failed, to_status
+from worker.engine.buildkit.errors import Failed, to_status
 from worker.engine.buildkit.messages import (
     Empty,
     Exporter,

@@ -15,7 +15,7 @@ from api.errors import InvalidArgument, NotSupported
 from api.types.build import CONTEXT, DOCKERFILE, LAYOUT, SANDBOXES, BuildRequest
 from api.types.container import Ulimit
 from base.text import whole
-from worker.engine.images import names
+from worker.engine.images import reference as references
 
 FRONTEND = "dockerfile.v0"
 GATEWAY = "gateway.v0"
@@ -133,7 +133,7 @@ def _named(options: Mapping[str, str], inputs: Mapping[str, str]) -> tuple[dict[
             if several[name] > 1:
                 contexts[f"{name}::{platform}"] = inputs[rest]
         elif value.startswith(LAYOUT):
-            if not names.parse(value.removeprefix(LAYOUT)).digest:
+            if not references.parse(value.removeprefix(LAYOUT)).digest:
                 raise InvalidArgument(f"context {name}: {value} has no digest")
             contexts[name] = value
         elif kind == "local" or is_address(value):

@@ -13,7 +13,7 @@ _CHUNK = 256 * 1024
 
 
 class Stream(Protocol):
-    """A connection that was upgraded to a byte stream (`api.server.raw.RawStream`)."""
+    """A connection that was upgraded to a byte stream (`api.server.hijack.RawStream`)."""
 
     async def read(self) -> bytes:
         """`b""` after the client has closed the connection."""

@@ -15,16 +15,16 @@ from api.errors import InvalidArgument
 from base.offload import Pool
 from worker.engine.builder import git
 from worker.engine.builder.context import DEFAULT_DOCKERFILE, DOCKERFILE_BYTES_MAX
+from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
-from worker.engine.builder.language.globs import Ignored
-from worker.engine.buildkit.agent import serve_agent
 from worker.engine.buildkit.messages import BytesMessage
 from worker.engine.buildkit.options import SESSION_HOST
 from worker.engine.buildkit.session import Session
+from worker.engine.buildkit.sshforward import serve_agent
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.extract import extract
-from worker.engine.files.intake import incoming
 from worker.engine.files.tarstream import TarReader
+from worker.engine.files.threadpipe import incoming
 
 PULL = "/moby.upload.v1.Upload/Pull"
 

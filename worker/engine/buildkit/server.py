@@ -14,8 +14,8 @@ import grpc
 from api.errors import Internal, ShoalError
 from api.rpc import wakeups
 from api.wire.protobuf import Message, decode, encode
-from worker.engine.buildkit.calls import MESSAGE_BYTES_MAX
-from worker.engine.buildkit.failures import Failed, code_of, to_status
+from worker.engine.buildkit.errors import Failed, code_of, to_status
+from worker.engine.buildkit.grpcclient import MESSAGE_BYTES_MAX
 from worker.engine.buildkit.messages import (
     BridgeSolve,
     BytesMessage,

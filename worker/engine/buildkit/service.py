@@ -14,14 +14,13 @@ from api.types.build import DOCKERFILE, BuildFailed, BuildRequest, Built
 from base.clock import Clock
 from worker.engine.builder.client import Client
 from worker.engine.builder.context import DEFAULT_DOCKERFILE
-from worker.engine.builder.solving import for_platforms
-from worker.engine.buildkit import checking, describing
-from worker.engine.buildkit.attesting import Asked, attested
+from worker.engine.builder.solver import for_platforms
 from worker.engine.buildkit.builds import Build, Builds, Owner
-from worker.engine.buildkit.exporting import INLINE, Exporting, check_exporters, check_index
-from worker.engine.buildkit.failures import Failed, to_status
-from worker.engine.buildkit.graphs import definition_of, image_of
+from worker.engine.buildkit.errors import Failed, to_status
+from worker.engine.buildkit.exporter.attestation import Asked, attested
+from worker.engine.buildkit.exporter.export import INLINE, Exporting, check_exporters, check_index
 from worker.engine.buildkit.history import History
+from worker.engine.buildkit.llb import definition_of, image_of
 from worker.engine.buildkit.messages import (
     BridgeSolve,
     BridgeSolved,
@@ -45,13 +44,14 @@ from worker.engine.buildkit.messages import (
 )
 from worker.engine.buildkit.options import FRONTEND, check, read
 from worker.engine.buildkit.provenance import Wishes, wishes
-from worker.engine.buildkit.requester import Places, open_requester
 from worker.engine.buildkit.session import Sessions
+from worker.engine.buildkit.sessionclient import Places, open_requester
+from worker.engine.buildkit.subrequests import lint, outline
 from worker.engine.images.manifest import described
 from worker.engine.images.platforms import parse_platform
 from worker.engine.images.service import ImageService
-from worker.engine.registry.caching import Noted
 from worker.engine.registry.registries import Registries
+from worker.engine.remotecache.manifest import Noted
 
 CAPABILITIES: Final = (
     "solve.base", "return", "returnmap", "proto.refarray", "reference.output", "gateway.evaluate", "frontend.inputs"
@@ -63,9 +63,9 @@ word, where they are not offered."""
 CONFIG: Final = "containerimage.config"
 Answer = Callable[[SourceInfo, BuildRequest], dict[str, bytes]]
 _ANSWERS: Final[Mapping[str, Answer]] = {
-    "frontend.lint": checking.check,
-    "frontend.outline": describing.outline,
-    "frontend.targets": describing.targets,
+    "frontend.lint": lint.check,
+    "frontend.outline": outline.outline,
+    "frontend.targets": outline.targets,
 }
 """Questions of `--check` and `--call`."""
 _HOST_NETWORK: Final = "network.host"

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
 from api.wire.protobuf import Message
-from worker.engine.buildkit.calls import Call, Connection
+from worker.engine.buildkit.grpcclient import Call, Connection
 from worker.engine.buildkit.relay import Stream
 
 M = TypeVar("M", bound=Message)

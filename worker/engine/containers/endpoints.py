@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from api.types.endpoint import EndpointSettings
 from base.ids import short_id
 from worker.engine.containers.model import ContainerRecord
-from worker.engine.parts import Networks, Sandbox
+from worker.engine.interfaces import Networks, Sandbox
 
 
 def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Networks) -> dict[str, EndpointSettings]:

@@ -15,39 +15,39 @@ from api.types.container import (
     LogConfig,
 )
 from base.clock import Clock
-from worker.engine.containers.asked.defaults import Defaults
-from worker.engine.containers.asked.hostconfig import check_cgroup_parent
-from worker.engine.containers.kit import Kit, Layout
-from worker.engine.containers.life.attachments import Attachments
-from worker.engine.containers.life.create import Creator
-from worker.engine.containers.life.execs import Execs
-from worker.engine.containers.life.filling import Filler
-from worker.engine.containers.life.health import HealthChecks
-from worker.engine.containers.life.lifecycle import Lifecycle
-from worker.engine.containers.life.prune import Pruner
-from worker.engine.containers.life.remove import Remover
-from worker.engine.containers.life.restore import Restorer
-from worker.engine.containers.life.runs import Runs
-from worker.engine.containers.life.shipping import Shipping
-from worker.engine.containers.life.start import Starter
-from worker.engine.containers.life.unknown import Unknown
-from worker.engine.containers.life.update import Updater
-from worker.engine.containers.root.rootfs import Rootfs
-from worker.engine.containers.root.sizes import Sizes
-from worker.engine.containers.seen.archive import Archiver
-from worker.engine.containers.seen.attach import Attacher
-from worker.engine.containers.seen.changes import Changes
-from worker.engine.containers.seen.export import Exporter
-from worker.engine.containers.seen.inspect import Inspector
-from worker.engine.containers.seen.listing import Lister
-from worker.engine.containers.seen.logs import Logs
-from worker.engine.containers.seen.stats import Stats
-from worker.engine.containers.seen.top import Top
+from worker.engine.containers.config.defaults import Defaults
+from worker.engine.containers.config.hostconfig import check_cgroup_parent
+from worker.engine.containers.deps import Kit, Layout
+from worker.engine.containers.inspect.changes import Changes
+from worker.engine.containers.inspect.details import Inspector
+from worker.engine.containers.inspect.listing import Lister
+from worker.engine.containers.inspect.stats import Stats
+from worker.engine.containers.inspect.top import Top
+from worker.engine.containers.io.archive import Archiver
+from worker.engine.containers.io.attach import Attacher
+from worker.engine.containers.io.export import Exporter
+from worker.engine.containers.io.logs import Logs
+from worker.engine.containers.lifecycle.attachments import Attachments
+from worker.engine.containers.lifecycle.create import Creator
+from worker.engine.containers.lifecycle.execs import Execs
+from worker.engine.containers.lifecycle.health import HealthChecks
+from worker.engine.containers.lifecycle.logshipper import Shipping
+from worker.engine.containers.lifecycle.operations import Lifecycle
+from worker.engine.containers.lifecycle.orphans import Unknown
+from worker.engine.containers.lifecycle.populate import Filler
+from worker.engine.containers.lifecycle.prune import Pruner
+from worker.engine.containers.lifecycle.remove import Remover
+from worker.engine.containers.lifecycle.restore import Restorer
+from worker.engine.containers.lifecycle.start import Starter
+from worker.engine.containers.lifecycle.supervisor import Runs
+from worker.engine.containers.lifecycle.update import Updater
+from worker.engine.containers.rootfs.rootfs import Rootfs
+from worker.engine.containers.rootfs.sizes import Sizes
 from worker.engine.containers.store import Container, ContainerStore
 from worker.engine.database.records import Records
 from worker.engine.events.bus import EventBus
+from worker.engine.interfaces import Images, Networks, Runtime, Volumes
 from worker.engine.logs.drivers.options import check_files, log_config
-from worker.engine.parts import Images, Networks, Runtime, Volumes
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.runtime import apparmor

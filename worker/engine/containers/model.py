@@ -98,7 +98,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     hidden: bool = False
     """In no list, count or event; see `CreateOptions`."""
     handed: list[str] = []
-    """Paths of secrets and configs, laid out at each start and kept nowhere (containers/root/handed.py)."""
+    """Paths of secrets and configs, laid out at each start and kept nowhere (containers/rootfs/secrets.py)."""
 
     @property
     def fleeting(self) -> bool:

@@ -17,12 +17,12 @@ import msgspec
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.container import HostConfig
 from base.ids import with_prefix
-from worker.engine.containers.asked.links import on_default_bridge, parse_link
-from worker.engine.containers.asked.names import random_name
+from worker.engine.containers.config.links import on_default_bridge, parse_link
+from worker.engine.containers.config.names import random_name
 from worker.engine.containers.model import TABLE, ContainerRecord, stand_in
 from worker.engine.containers.states import LIVE, WITH_PROCESS, Status, may_follow
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.parts import Process, Stream
+from worker.engine.interfaces import Process, Stream
 
 log = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@
 A record is durable before its write returns. Tables are plain key -> struct maps. Changes that belong together are
 written together (`write`), so a crash leaves all of them or none.
 
-Invariants: every written value can be read again. Each record has a second copy in a file (`copies.py`). A missing,
+Invariants: every written value can be read again. Each record has a second copy in a file (`mirror.py`). A missing,
 damaged or outdated database is rebuilt from these files (`recovery.py`). A single unreadable record is read from its
 file. If the file is unreadable, too, the record is left out and stays where it is: all other records are read, and the
 daemon starts.
@@ -24,7 +24,7 @@ import msgspec
 from api.errors import Internal
 from base.offload import Pool
 from base.supervise import TaskOwner
-from worker.engine.database.copies import Copies, Place
+from worker.engine.database.mirror import Copies, Place
 from worker.engine.database.recovery import Recovery
 from worker.engine.database.writer import Writer
 

@@ -1,4 +1,4 @@
-"""Rebuilds a missing, damaged or outdated database of records from the records' second copies (`copies.py`).
+"""Rebuilds a missing, damaged or outdated database of records from the records' second copies (`mirror.py`).
 
 The old file is kept beside the new file, as `engine.db.damaged-<time>` or `engine.db.older-<time>`. The new file gets
 its name last, so a crash during the rebuild does no harm: the next start begins again.
@@ -16,9 +16,9 @@ from pathlib import Path
 
 import msgspec
 
-from base.twice import aside_name
+from base.mirroredfile import aside_name
 from worker.engine.database import file as database
-from worker.engine.database.copies import Copies, Copy, Mark
+from worker.engine.database.mirror import Copies, Copy, Mark
 
 log = logging.getLogger(__name__)
 

@@ -11,12 +11,12 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from api.errors import Internal
-from base import disk, faultpoint
+from base import diskerrors, faultpoint
 from worker.engine.database import file as database
-from worker.engine.database.copies import Copies, Copy
-from worker.engine.database.filing import Filing
-from worker.engine.database.late import Late
+from worker.engine.database.mirror import Copies, Copy
+from worker.engine.database.mirrorsync import Filing
 from worker.engine.database.recovery import Recovery, last_recovery, open_or_rebuild, settle
+from worker.engine.database.spool import Late
 
 log = logging.getLogger(__name__)
 
@@ -53,8 +53,8 @@ class Writer:
         try:
             self._db, self.recovery = open_or_rebuild(self._path, self._copies, self._traces)
         except (sqlite3.Error, OSError) as error:
-            words = disk.told(error) if disk.fails(error) else f"{self._path}: {error}"
-            if not disk.fails(error) or self._spare is None or not self._path.exists():
+            words = diskerrors.told(error) if diskerrors.fails(error) else f"{self._path}: {error}"
+            if not diskerrors.fails(error) or self._spare is None or not self._path.exists():
                 raise Internal(words) from error
             log.error("records are read, and written later path=%s reason=%s", self._path, words)
             self._db, self._aside = self._copied(self._spare), True
@@ -97,11 +97,11 @@ class Writer:
             synced = not fleeting or not all(each.fleeting for each in waiting)
             self._commit([*(each.change for each in waiting), *changes], synced=synced)
         except sqlite3.Error as error:
-            if not late or not disk.fails(error):
-                words = disk.told(error) if disk.fails(error) else f"{self._path}: {error}"
+            if not late or not diskerrors.fails(error):
+                words = diskerrors.told(error) if diskerrors.fails(error) else f"{self._path}: {error}"
                 raise Internal(words) from error
             if not waiting and not self._aside:
-                log.error("records are written later, for the disk refuses them reason=%s", disk.told(error))
+                log.error("records are written later, for the disk refuses them reason=%s", diskerrors.told(error))
             self._late.keep(changes, self._sequence, fleeting=fleeting)
             return False
         faultpoint.reach_records(tables, "after")

@@ -18,8 +18,8 @@ import msgspec
 
 from api.errors import InvalidArgument
 from worker.engine.files import limits, tarstream
+from worker.engine.files.freespace import Room
 from worker.engine.files.openat2 import open_directory
-from worker.engine.files.room import Room
 from worker.engine.files.tarstream import Member, Readable, TarReader
 from worker.engine.files.tree import chmod_at, remove_at, write_all
 from worker.engine.files.writeback import LONG, begin_writeback

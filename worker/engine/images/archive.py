@@ -17,7 +17,7 @@ from worker.engine.files import limits
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.extract import clean_path
 from worker.engine.files.tarstream import BLOCK, FILE, HARD_LINK, SYMLINK, Member, TarReader
-from worker.engine.images import documents, names
+from worker.engine.images import documents, reference
 from worker.engine.images.attestations import subject_of
 from worker.engine.images.blobs import BlobWriter
 from worker.engine.images.manifest import (
@@ -28,8 +28,8 @@ from worker.engine.images.manifest import (
     choose_platform,
     parse_manifest,
 )
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import HOST, Platform
+from worker.engine.images.reference import Reference
 
 _NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
 _LINKS_MAX = 8
@@ -161,7 +161,7 @@ class Archive:
     def _docker_images(self) -> Iterator[ArchivedImage]:
         what = "image archive: manifest.json"
         for entry in documents.decode(self._read("manifest.json"), list[_ManifestEntry], what):
-            references = tuple(names.parse(text).tagged() for text in entry.repo_tags)
+            references = tuple(reference.parse(text).tagged() for text in entry.repo_tags)
             layers = tuple(map(self._get, entry.layers))
             yield ArchivedImage(self._read(entry.config), layers, references, entry.parent)
 
@@ -214,5 +214,5 @@ def _annotated_names(descriptor: Descriptor) -> tuple[Reference, ...]:
         text = (descriptor.annotations or {}).get(key, "")
         # `ref.name` may hold a bare tag, without a repository: no name for an image.
         if text and (key == _NAME_ANNOTATIONS[0] or ":" in text or "/" in text):
-            return (names.parse(text).tagged(),)
+            return (reference.parse(text).tagged(),)
     return ()

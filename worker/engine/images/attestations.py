@@ -14,8 +14,8 @@ import msgspec
 
 from api.types.build import Attestation
 from worker.engine.images.manifest import OCI_CONFIG, OCI_MANIFEST, Descriptor
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import Platform
+from worker.engine.images.reference import Reference
 
 _STATEMENT = "https://in-toto.io/Statement/v0.1"
 _LAYER = "application/vnd.in-toto+json"

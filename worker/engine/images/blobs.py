@@ -16,10 +16,10 @@ from pathlib import Path
 from types import TracebackType
 
 from api.errors import InvalidArgument
+from worker.engine.files.freespace import Room
 from worker.engine.files.openat2 import sync_filesystem
-from worker.engine.files.room import Room
 from worker.engine.files.writeback import begin_writeback
-from worker.engine.images.arriving import Arriving
+from worker.engine.images.growingfile import Arriving
 
 _STEP = 8 << 20
 """After so many bytes the disk may go on."""

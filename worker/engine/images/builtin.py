@@ -12,7 +12,7 @@ import tarfile
 from pathlib import Path
 
 from api.errors import Unavailable
-from worker.engine.images import names
+from worker.engine.images import reference as references
 from worker.engine.images.model import BUILT_IN, minimal_config
 from worker.engine.images.store import ImageStore
 
@@ -90,4 +90,4 @@ async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
         added = await ingestion.add_layer(await ingestion.put(layer))
         config = {"Cmd": ["sh"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}
         raw = minimal_config(config, [added.diff_id], _CREATED, BUILT_IN)
-        return await ingestion.register(raw, [names.parse(REFERENCE).tagged()], brought=True)
+        return await ingestion.register(raw, [references.parse(REFERENCE).tagged()], brought=True)

@@ -10,7 +10,7 @@ from api.wire.filters import matches_labels, truth
 from api.wire.pruning import moment
 from base.clock import parse_time
 from worker.engine.images.model import ImageConfig, ImageRecord, Index, labels_of
-from worker.engine.images.names import Reference
+from worker.engine.images.reference import Reference
 
 Passing = Callable[[ImageRecord, Sequence[Reference]], Sequence[Reference] | None]
 """Takes an image with its names. Returns the names to list, or None for an image that the filters exclude."""

@@ -15,7 +15,7 @@ from base.offload import Pool
 from worker.engine.images.blobs import BlobStore
 from worker.engine.images.layers import Unpacked, chain_id
 from worker.engine.images.model import ImageConfig, Index, LayerRecord, parse_config
-from worker.engine.images.names import Reference
+from worker.engine.images.reference import Reference
 
 Progress = Callable[[int], None]
 """Told how many compressed bytes were read so far."""

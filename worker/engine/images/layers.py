@@ -24,7 +24,7 @@ from worker.engine.files.compression import LayerReader, format_of
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.tree import remove_tree
-from worker.engine.images.arriving import Arriving
+from worker.engine.images.growingfile import Arriving
 
 _TEMPORARY = "tmp-"
 

@@ -17,9 +17,9 @@ import msgspec
 from api.types.build import Attestation
 from worker.engine.images.manifest import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
 from worker.engine.images.model import LayerRecord
-from worker.engine.images.names import Reference
-from worker.engine.images.origins import Origin, entry_again, index_again, told_again
+from worker.engine.images.originalindex import Origin, entry_again, index_again, told_again
 from worker.engine.images.platforms import parse_platform
+from worker.engine.images.reference import Reference
 from worker.engine.images.save import SavedImage, blob_content, header, layer_content, small_file, whole_archive
 
 _LAYER = "application/vnd.oci.image.layer.v1.tar"

@@ -15,14 +15,14 @@ from itertools import groupby
 from api.errors import InvalidArgument, NotFound
 from base.ids import short_id
 from worker.engine.files.compression import LayerReader
-from worker.engine.files.intake import incoming
+from worker.engine.files.threadpipe import incoming
 from worker.engine.images.archive import Archive, ArchivedImage, ArchiveReader, Part
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layers import Unpacked
 from worker.engine.images.model import ReferenceRecord, parse_config
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import Platform, for_host, mismatch, parse_platform, suited
 from worker.engine.images.progress import Report, silent, step
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 
 _PROGRESS_INTERVAL_S = 0.1

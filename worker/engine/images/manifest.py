@@ -9,7 +9,8 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from worker.engine.files import limits
-from worker.engine.images import documents, names, platforms
+from worker.engine.images import documents, platforms
+from worker.engine.images import reference as references
 
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"
@@ -101,7 +102,7 @@ def parse_manifest(raw: bytes, sent_as: str = "") -> Manifest:
         raise InvalidArgument(f"image has more than {limits.LAYERS_MAX} layers")
     parts = [*manifest.layers, *manifest.manifests, *([manifest.config] if manifest.config else [])]
     for part in parts:
-        names.check_digest(part.digest)
+        references.check_digest(part.digest)
         if part.size < 0:
             raise InvalidArgument(f"invalid manifest: negative size of {part.digest}")
     if any(layer.mediaType.startswith(_FOREIGN) for layer in manifest.layers):

@@ -16,9 +16,11 @@ from api.errors import InvalidArgument, NotFound
 from api.types.base import Record
 from base.ids import with_prefix
 from worker.engine.files import limits
-from worker.engine.images import documents, names, settings
-from worker.engine.images.names import Reference
+from worker.engine.images import config as image_config
+from worker.engine.images import documents
+from worker.engine.images import reference as references
 from worker.engine.images.platforms import HOST, Platform
+from worker.engine.images.reference import Reference
 
 IMAGES, LAYERS, REFERENCES, HOLDS = "images", "image_layers", "image_references", "image_holds"
 BUILT_IN = "Shoal's built-in busybox"
@@ -131,7 +133,7 @@ def parse_config(raw: bytes) -> ImageConfig:
     for part in ("config", "container_config"):
         given = getattr(config, part)
         if given is not None:
-            setattr(config, part, settings.settings(given, f"{what}: {part}"))
+            setattr(config, part, image_config.settings(given, f"{what}: {part}"))
     _check_layers(config)
     return config
 
@@ -140,7 +142,7 @@ def _check_layers(config: ImageConfig) -> None:
     if len(config.rootfs.diff_ids) > limits.LAYERS_MAX:
         raise InvalidArgument(f"image has more than {limits.LAYERS_MAX} layers")
     for diff_id in config.rootfs.diff_ids:
-        names.check_digest(diff_id)
+        references.check_digest(diff_id)
 
 
 def stored_config(raw: bytes) -> tuple[ImageConfig, list[str]]:
@@ -155,7 +157,7 @@ def stored_config(raw: bytes) -> tuple[ImageConfig, list[str]]:
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"invalid image configuration: {error}") from error
     _check_layers(config)
-    config.config, dropped = settings.readable_settings(config.config or {})
+    config.config, dropped = image_config.readable_settings(config.config or {})
     config.container_config = None  # the field is shown to users, and tells the steps of builds apart
     return config, dropped
 
@@ -297,11 +299,11 @@ class Index:
 
     def references_of(self, image_id: str) -> list[Reference]:
         """All names of an image, sorted."""
-        return [names.parse(key) for key, image in sorted(self.references.items()) if image == image_id]
+        return [references.parse(key) for key, image in sorted(self.references.items()) if image == image_id]
 
     def digest_of(self, reference: Reference, image_id: str) -> str:
         """The digest by which a registry knows the image of a repository; "" for an image that no registry has."""
-        found = (names.parse(key) for key in self.references if "@" in key and image_id in self.images_of(key))
+        found = (references.parse(key) for key in self.references if "@" in key and image_id in self.images_of(key))
         return next((each.digest for each in found if each.repository == reference.repository), "")
 
     def layers_of(self, image_id: str) -> list[LayerRecord]:
@@ -310,14 +312,14 @@ class Index:
 
     def tags_of(self, repository: Reference) -> list[Reference]:
         """All tags of a repository, sorted."""
-        every = map(names.parse, sorted(self.references))
+        every = map(references.parse, sorted(self.references))
         return [each for each in every if each.tag and each.repository == repository.repository]
 
     def references_by_image(self) -> dict[str, list[Reference]]:
         """All names of all images, sorted; for views of many images."""
         grouped: dict[str, list[Reference]] = {}
         for key, image in sorted(self.references.items()):
-            grouped.setdefault(image, []).append(names.parse(key))
+            grouped.setdefault(image, []).append(references.parse(key))
         return grouped
 
     def size(self, record: ImageRecord) -> int:
@@ -350,7 +352,7 @@ class Index:
 
         Raises InvalidArgument if `text` can be neither a name nor an id.
         """
-        if names.is_full_id(text):
+        if references.is_full_id(text):
             full = "sha256:" + text.removeprefix("sha256:")
             record = self.images.get(full)
             if record is not None and not record.removed:
@@ -359,16 +361,16 @@ class Index:
             return next((image for name, image in self.references.items() if name.endswith(f"@{full}")), None)
         reference: Reference | None
         try:
-            reference = names.parse(text).tagged()
+            reference = references.parse(text).tagged()
         except InvalidArgument:
-            if not names.is_id_prefix(text):
+            if not references.is_id_prefix(text):
                 raise
             reference = None
         if reference is not None:
             found = self.references.get(str(reference))
             if found is not None:
                 return found
-        if names.is_id_prefix(text):
+        if references.is_id_prefix(text):
             prefix = "sha256:" + text.removeprefix("sha256:")
             matches = with_prefix(prefix, (record.id for record in self.visible()))
             if len(matches) == 1:
@@ -386,7 +388,7 @@ class Index:
 def no_such_image(text: str) -> NotFound:
     """Docker's error. The CLI matches its text before a pull."""
     try:
-        text = names.parse(text).tagged().familiar()
+        text = references.parse(text).tagged().familiar()
     except InvalidArgument:
         pass
     return NotFound(f"No such image: {text}")

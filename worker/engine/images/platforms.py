@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from api.errors import InvalidArgument
-from api.wire.machines import architecture_of
+from api.wire.architectures import architecture_of
 
 _ARM = ("v8", "v7", "v6", "v5")
 _USUAL = {"arm": "v7", "arm64": "v8"}

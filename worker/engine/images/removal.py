@@ -13,10 +13,10 @@ import msgspec
 
 from api.errors import Conflict
 from base.ids import short_id
-from worker.engine.images import names
+from worker.engine.images import reference
 from worker.engine.images.model import Index, ReferenceRecord
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import for_host
+from worker.engine.images.reference import Reference
 
 
 class Removal(msgspec.Struct):
@@ -109,7 +109,7 @@ def plan_platform_removal(
         statements=told,
         documents=index.documents.get(str(named), ()),
     )
-    same = [names.parse(name) for name, images in index.platforms.items() if images == before]
+    same = [reference.parse(name) for name, images in index.platforms.items() if images == before]
     changed = [each for each in same if each == named or (each.digest and each.repository == named.repository)]
     named_otherwise = [each for each in index.references_of(image) if each not in changed]
     needed = named_otherwise or image in index.companions(_keys(changed)) or index.children(image)
@@ -145,7 +145,7 @@ def _refuse(index: Index, image: str, references: list[Reference], force: bool, 
     what = f"conflict: unable to delete {short_id(image)}"
     name = index.companions(_keys(references)).get(image)
     if name is not None:
-        raise Conflict(f"{what} (cannot be forced) - image is a platform of {names.parse(name).familiar()}")
+        raise Conflict(f"{what} (cannot be forced) - image is a platform of {reference.parse(name).familiar()}")
     if index.children(image):
         raise Conflict(f"{what} (cannot be forced) - image has dependent child images")
     holders = sorted(index.holds.get(image, ()))

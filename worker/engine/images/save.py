@@ -18,8 +18,8 @@ from api.errors import Internal
 from worker.engine.files import limits
 from worker.engine.files.compression import read_plain
 from worker.engine.images.model import ImageConfig, Index, LayerRecord
-from worker.engine.images.names import Reference
-from worker.engine.images.origins import Came
+from worker.engine.images.originalindex import Came
+from worker.engine.images.reference import Reference
 
 _BLOCK = 512
 _END = bytes(2 * _BLOCK)

@@ -17,19 +17,19 @@ from api.types.image import (
     ImageSummary,
 )
 from worker.engine.images import views
-from worker.engine.images.choosing import chosen
+from worker.engine.images.attestationstore import Behind
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layout import Several, write_layout
 from worker.engine.images.loading import Loader
-from worker.engine.images.manifests import Manifests
+from worker.engine.images.manifestsummary import Manifests
 from worker.engine.images.model import Index
-from worker.engine.images.names import Reference
-from worker.engine.images.onplatform import image_for, name_with_platforms
+from worker.engine.images.platformmatch import image_for, name_with_platforms
 from worker.engine.images.platforms import wanted_platform
 from worker.engine.images.progress import Message, Report, drive
 from worker.engine.images.prune import Pruner
+from worker.engine.images.reference import Reference
 from worker.engine.images.save import SavedImage, parent_in_archive, write_archive
-from worker.engine.images.statementstore import Behind
+from worker.engine.images.select import chosen
 from worker.engine.images.store import ImageStore
 
 T = TypeVar("T")

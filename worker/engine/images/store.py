@@ -2,7 +2,7 @@
 
 Invariants: an image is written down in a single transaction, after its layers are on disk. Layers and blobs without an
 image and without a running ingestion are garbage, derived from the records, and removed at once and again at start. The
-store satisfies `worker.engine.parts.Images`.
+store satisfies `worker.engine.interfaces.Images`.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from base.clock import Clock
 from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.files.tree import remove_tree
-from worker.engine.images import names
+from worker.engine.images import reference as references
+from worker.engine.images.attestationstore import StatementStore
 from worker.engine.images.blobs import BlobStore
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layers import LayerStore
-from worker.engine.images.ledger import Ledger
 from worker.engine.images.model import (
     HOLDS,
     IMAGES,
@@ -44,13 +44,13 @@ from worker.engine.images.model import (
     no_such_image,
     platform_of,
 )
-from worker.engine.images.names import Reference
-from worker.engine.images.opening import Opening
 from worker.engine.images.platforms import Platform, for_host, suited
+from worker.engine.images.reference import Reference
 from worker.engine.images.removal import plan_platform_removal, plan_removal
-from worker.engine.images.statementstore import StatementStore
+from worker.engine.images.restore import Opening
 from worker.engine.images.unpacking import Unpacker
-from worker.engine.parts import Events, ImageView
+from worker.engine.images.writeback import Ledger
+from worker.engine.interfaces import Events, ImageView
 
 log = logging.getLogger(__name__)
 
@@ -114,12 +114,12 @@ class ImageStore:
         await self.unpacker.close()
         await asyncio.to_thread(self.disk.close)
 
-    # --- for containers (worker.engine.parts.Images) ---
+    # --- for containers (worker.engine.interfaces.Images) ---
 
     async def resolve(self, reference: str) -> ImageView:
         """The image behind a reference. A full id also finds a held image after a removal by force."""
         image = self.index.find(reference)
-        if image is None and names.is_full_id(reference):
+        if image is None and references.is_full_id(reference):
             image = "sha256:" + reference.removeprefix("sha256:")
         if image not in self.index.images:
             raise no_such_image(reference)
@@ -312,7 +312,7 @@ class ImageStore:
 
     async def tag(self, source: str, repository: str, tag: str) -> None:
         """Give an image another name. Raises NotFound, InvalidArgument."""
-        target = names.combine(repository, tag)
+        target = references.combine(repository, tag)
         if target.digest:
             raise InvalidArgument("refusing to create a tag with a digest reference")
         _check_name(target)
@@ -343,7 +343,7 @@ class ImageStore:
         if not self.index.platforms and not self.index.statements and not self.index.documents:
             return ReferenceRecord(image=image)
         with contextlib.suppress(InvalidArgument):
-            name = str(names.parse(source).tagged())
+            name = str(references.parse(source).tagged())
             if self.index.references.get(name) == image:
                 return self.index.reference(name)
         return ReferenceRecord(image=image)
@@ -412,9 +412,9 @@ class ImageStore:
         """
         async with self._change:
             named = None
-            if not names.is_full_id(text):
+            if not references.is_full_id(text):
                 try:
-                    named = names.parse(text).tagged()
+                    named = references.parse(text).tagged()
                 except InvalidArgument:
                     named = None
             plan = plan_removal(self.index, text, named, force=force, prune=prune, running=self.container_running)
@@ -434,7 +434,7 @@ class ImageStore:
         Raises Conflict."""
         async with self._change:
             plan = plan_platform_removal(
-                self.index, names.parse(text).tagged(), image, force=force, running=self.container_running
+                self.index, references.parse(text).tagged(), image, force=force, running=self.container_running
             )
             attributes = self.attributes(image, image)
             for reference, behind in plan.point:

@@ -15,8 +15,8 @@ from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.files import limits
 from worker.engine.files.tree import remove_tree
-from worker.engine.images.arriving import Arriving
 from worker.engine.images.blobs import BlobStore
+from worker.engine.images.growingfile import Arriving
 from worker.engine.images.ingestion import Ingestion, Progress
 from worker.engine.images.layers import LayerStore, Unpacked, chain_id
 from worker.engine.images.model import Index, LayerRecord

@@ -9,10 +9,10 @@ import msgspec
 
 from api.types.image import GraphDriver, ImageHistoryItem, ImageInspect, ImageMetadata, ImageSummary, RootFS
 from base.clock import NS, parse_time, rfc3339nano
+from worker.engine.images.config import defaults
 from worker.engine.images.filters import created_ns, matcher
 from worker.engine.images.model import ImageConfig, ImageRecord, Index, labels_of
-from worker.engine.images.names import Reference
-from worker.engine.images.settings import defaults
+from worker.engine.images.reference import Reference
 
 STORAGE_DRIVER = "overlay2"
 _SETTINGS = defaults("ExposedPorts", "MacAddress", "NetworkDisabled", "PublishService")

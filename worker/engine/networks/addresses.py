@@ -12,8 +12,8 @@ import msgspec
 from api.errors import InvalidArgument, Unavailable
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.wire.ipam import parse_address, parse_address6
-from worker.engine.networks.catalog import Catalog
 from worker.engine.networks.model import EndpointRecord, NetworkRecord
+from worker.engine.networks.store import Catalog
 
 _MAC = re.compile("[0-9A-Fa-f]{2}([:-][0-9A-Fa-f]{2}){5}")
 

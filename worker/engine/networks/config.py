@@ -10,7 +10,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.wire.ipam import AddressPools
-from worker.engine.networks.firewall import words
+from worker.engine.networks.firewall import quote
 from worker.engine.networks.firewall.rules import ANY
 
 
@@ -62,7 +62,7 @@ class NetworkConfig(msgspec.Struct, frozen=True):
     def validate(self) -> None:
         """Raises InvalidArgument naming the flag."""
         if self.bridge:
-            words.check_link_name("--bridge", self.bridge)
+            quote.check_link_name("--bridge", self.bridge)
         if self.bip:
             try:
                 IPv4Interface(self.bip)

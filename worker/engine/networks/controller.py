@@ -15,34 +15,35 @@ from api.types.objects import Encryption
 from api.types.swarm import NetworkSpec
 from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
-from base.durations import Durations
+from base.histogram import Durations
 from base.locks import KeyedLocks
 from base.supervise import TaskOwner
 from worker.engine.database.records import Records
-from worker.engine.networks import checking, model, views
-from worker.engine.networks.administration import Administration
-from worker.engine.networks.answering import Answering
-from worker.engine.networks.attaching import Attaching
-from worker.engine.networks.book import SandboxBook
-from worker.engine.networks.catalog import Catalog
+from worker.engine.interfaces import Events, NetworkRequest, Sandbox
+from worker.engine.networks import model, validate
 from worker.engine.networks.config import NetworkConfig
+from worker.engine.networks.deps import Kit
+from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
-from worker.engine.networks.kit import Kit
-from worker.engine.networks.leaving import Leaving
-from worker.engine.networks.live import LiveEndpoints
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.names.resolving import ResolverFiles
+from worker.engine.networks.overlay.attachments import Guests, Managers
 from worker.engine.networks.overlay.dataplane import DataPlane
 from worker.engine.networks.overlay.esp import Esp
-from worker.engine.networks.overlay.guests import Guests, Managers
-from worker.engine.networks.overlay.mesh import Mesh
+from worker.engine.networks.overlay.ingress import Mesh
 from worker.engine.networks.overlay.overlays import Overlays, Report
-from worker.engine.networks.places import Places
-from worker.engine.networks.plumbing import Plumbing
 from worker.engine.networks.predefined import Predefined
-from worker.engine.networks.restoring import Restoring
-from worker.engine.parts import Events, NetworkRequest, Sandbox
+from worker.engine.networks.sandbox import views
+from worker.engine.networks.sandbox.attach import Attaching
+from worker.engine.networks.sandbox.connect import LiveEndpoints
+from worker.engine.networks.sandbox.join import Places
+from worker.engine.networks.sandbox.netns import Plumbing
+from worker.engine.networks.sandbox.release import Leaving
+from worker.engine.networks.sandbox.restore import Restoring
+from worker.engine.networks.sandbox.store import SandboxBook
+from worker.engine.networks.service import Administration
+from worker.engine.networks.store import Catalog
 
 
 class NetworkController:
@@ -229,8 +230,8 @@ class NetworkController:
 
     async def check(self, request: NetworkRequest) -> None:
         """See `parts.Networks.check`."""
-        checking.check_texts(request)
-        checking.check(self._guests.known(request), self._catalog, self._config)
+        validate.check_texts(request)
+        validate.check(self._guests.known(request), self._catalog, self._config)
 
     def expect(self, request: NetworkRequest) -> None:
         """See `parts.Networks.expect`."""

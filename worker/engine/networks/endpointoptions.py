@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from api.errors import InvalidArgument
 from api.types.network import OPTION_INTERFACE, OPTION_SYSCTLS
-from worker.engine.networks.firewall.words import check_link_name
+from worker.engine.networks.firewall.quote import check_link_name
 
 _SYSCTL = re.compile(r"net\.(ipv4|ipv6|mpls)\.([a-z]+)\.(?:IFNAME|ifname)\.([a-z0-9_]+)(=(.*))?", re.DOTALL)
 """The docker CLI sends the options of `--network` in lower case."""

@@ -13,7 +13,6 @@ from api.types.network import OPTION_INTERFACE
 from api.wire.ipam import mac_of, paired, parse_address
 from base.ids import hex_id, short_id
 from worker.engine.networks import addresses, endpointoptions, macvlan
-from worker.engine.networks.catalog import Catalog
 from worker.engine.networks.model import (
     AUXILIARY_GATEWAY,
     AUXILIARY_GATEWAY6,
@@ -25,6 +24,7 @@ from worker.engine.networks.model import (
     NetworkRecord,
     SandboxRecord,
 )
+from worker.engine.networks.store import Catalog
 
 
 def endpoint(

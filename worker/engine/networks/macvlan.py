@@ -15,7 +15,7 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument
 from base.ids import short_id
-from worker.engine.networks.firewall import words
+from worker.engine.networks.firewall import quote
 from worker.engine.networks.model import NetworkRecord
 
 DRIVER = "macvlan"
@@ -91,9 +91,9 @@ def parent_of(
     if link in present:
         return Parent(link)
     found = vlan(link)
-    if found is None or len(link.encode()) > words.LINK_NAME_MAX:
+    if found is None or len(link.encode()) > quote.LINK_NAME_MAX:
         raise InvalidArgument(f"invalid subinterface vlan name {link}, example formatting is eth0.10")
     if found[0] not in present:
         raise InvalidArgument(f"-o parent interface does was not found on the host: {found[0]}")
-    words.check_link_name("invalid subinterface vlan name", link)
+    quote.check_link_name("invalid subinterface vlan name", link)
     return Parent(link, made=True)

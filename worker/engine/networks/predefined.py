@@ -13,7 +13,7 @@ from api.wire.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import model, subnets
-from worker.engine.networks.kit import Kit
+from worker.engine.networks.deps import Kit
 from worker.engine.networks.model import NetworkRecord, PoolRecord
 
 NO_BRIDGE = "none"

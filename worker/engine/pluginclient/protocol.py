@@ -13,7 +13,7 @@ import msgspec
 from api.errors import Internal, NotFound
 from api.types import lenient
 from api.types.base import Api
-from base import trust
+from base import tlsclient
 
 T = TypeVar("T")
 CONTENT_TYPE = "application/vnd.docker.plugins.v1.2+json"
@@ -168,6 +168,6 @@ def _context(tls: TLSConfig | None) -> ssl.SSLContext | bool:
     if tls is None:
         return True
     try:
-        return trust.context_of_files(tls.ca_file, tls.cert_file, tls.key_file, verify=not tls.insecure_skip_verify)
+        return tlsclient.context_of_files(tls.ca_file, tls.cert_file, tls.key_file, verify=not tls.insecure_skip_verify)
     except (OSError, ValueError) as error:
         raise Internal(f"TLS with a plugin: {error}") from None

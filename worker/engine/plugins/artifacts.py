@@ -24,20 +24,20 @@ from worker.engine.files import limits
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.difftar import write_layer
 from worker.engine.files.extract import extract
-from worker.engine.files.intake import Incoming, incoming
+from worker.engine.files.threadpipe import Incoming, incoming
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.manifest import PLUGIN_CONFIG
 from worker.engine.images.model import ReferenceRecord
-from worker.engine.images.names import Reference
 from worker.engine.images.progress import Report
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.plugins.config import PluginConfig, parse
 from worker.engine.plugins.privileges import check_granted
-from worker.engine.registry.answers import explain
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
 from worker.engine.registry.pull import Puller
 from worker.engine.registry.push import Pusher
+from worker.engine.registry.responses import explain
 
 CONFIG_FILE = "config.json"
 ROOT = "rootfs"

@@ -26,10 +26,10 @@ from base.locks import KeyedLocks
 from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.images import names
-from worker.engine.images.names import Reference
+from worker.engine.images import reference as references
 from worker.engine.images.progress import Message, Report, drive, silent
-from worker.engine.parts import Events
+from worker.engine.images.reference import Reference
+from worker.engine.interfaces import Events
 from worker.engine.pluginclient.protocol import Address, Kind, Plugin
 from worker.engine.plugins import roots, settings
 from worker.engine.plugins.artifacts import Artifacts
@@ -186,7 +186,7 @@ class Plugins:
 
     def _named(self, text: str) -> PluginRecord | None:
         try:
-            return self._plugins.get(_full_name(names.parse(text)))
+            return self._plugins.get(_full_name(references.parse(text)))
         except InvalidArgument:
             return None
 
@@ -290,7 +290,7 @@ class Plugins:
 
     async def _install(self, reference: Reference, artifact: str, source: str = "") -> PluginRecord:
         config = await self._artifacts.config(artifact)
-        tag = reference.tag or names.DEFAULT_TAG
+        tag = reference.tag or references.DEFAULT_TAG
         record = PluginRecord(id=hex_id(), name=reference.familiar_name, tag=tag, artifact=artifact, reference=source)
         await self._records.write(Put(TABLE, record.id, record))
         self._plugins[record.full_name], self._configs[record.full_name] = record, config
@@ -312,7 +312,7 @@ class Plugins:
         """Bring a plugin to its registry. Raises NotFound, and as `Pusher.push`."""
         record = self._get(name)
         with self._artifacts.arrival():
-            await self._artifacts.push(names.parse(record.full_name), record.artifact, auth, report)
+            await self._artifacts.push(references.parse(record.full_name), record.artifact, auth, report)
         await self._collect()
         self._publish("push", record)
 
@@ -464,13 +464,13 @@ def _parse(name: str) -> Reference:
     if not name:
         raise Internal("error parsing reference: repository name must have at least one component")
     try:
-        return names.parse(name)
+        return references.parse(name)
     except InvalidArgument as error:
         raise Internal(f'error parsing reference: "{name}" is not a valid repository/tag: {error.message}') from None
 
 
 def _full_name(reference: Reference) -> str:
-    return f"{reference.familiar_name}:{reference.tag or names.DEFAULT_TAG}"
+    return f"{reference.familiar_name}:{reference.tag or references.DEFAULT_TAG}"
 
 
 def _entries(directory: Path) -> Sequence[str]:

@@ -19,7 +19,7 @@ from base import faultpoint
 from base.clock import NS, Clock
 from base.offload import Pool
 from base.supervise import TaskOwner, cancel_and_wait
-from worker.engine.parts import ContainerPlan, Process
+from worker.engine.interfaces import ContainerPlan, Process
 from worker.engine.plugins import roots, settings
 from worker.engine.plugins.config import PluginConfig
 from worker.engine.plugins.model import PluginRecord

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from api.errors import InvalidArgument
-from worker.engine.parts import ProcessIO
+from worker.engine.interfaces import ProcessIO
 from worker.engine.pluginclient.protocol import LOG, LOGGING
 from worker.engine.plugins import settings
 from worker.engine.plugins.config import SOCKETS, PluginConfig

@@ -14,8 +14,8 @@ from yarl import URL
 from api.errors import Unauthorized, Upstream
 from api.types.auth import AuthConfig
 from worker.engine.files import limits
-from worker.engine.registry.answers import address_of, error_of, small_body
 from worker.engine.registry.decoding import decode_json
+from worker.engine.registry.responses import address_of, error_of, small_body
 
 Scopes = tuple[str, ...]
 """Rights of a token: `repository:team/app:pull,push`, each a parameter of its own."""

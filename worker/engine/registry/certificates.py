@@ -10,7 +10,7 @@ import ssl
 from pathlib import Path
 
 from api.errors import InvalidArgument
-from base import pem, trust
+from base import pem, tlsclient
 
 DIRECTORY = Path("/etc/docker/certs.d")
 
@@ -24,10 +24,10 @@ def tls_context(directory: Path, *, verify: bool) -> ssl.SSLContext | bool:
     try:
         files = sorted(directory.iterdir())
     except (FileNotFoundError, NotADirectoryError):
-        return verify and trust.system_context()
+        return verify and tlsclient.system_context()
     except OSError as error:
         raise InvalidArgument(f"could not read {directory}: {error.strerror}") from error
-    context = trust.client_context()
+    context = tlsclient.client_context()
     if not verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

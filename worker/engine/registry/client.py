@@ -25,13 +25,13 @@ from api.types.auth import AuthConfig
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import ACCEPTED
-from worker.engine.registry.addresses import with_digest
-from worker.engine.registry.answers import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.authorization import Authorization, Scopes
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.patience import patiently
 from worker.engine.registry.proxies import ExactRequest, ProxiedRequest
+from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
+from worker.engine.registry.retry import patiently
+from worker.engine.registry.urls import with_digest
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)

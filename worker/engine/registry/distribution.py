@@ -12,11 +12,11 @@ from api.types.distribution import ContentDescriptor, ContentPlatform, Distribut
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import Manifest, parse_manifest
-from worker.engine.images.names import Reference
-from worker.engine.registry.answers import RegistryError
+from worker.engine.images.reference import Reference
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.responses import RegistryError
 
 log = logging.getLogger(__name__)
 _KINDS: dict[int, type[ShoalError]] = {401: Unauthorized, 403: Forbidden, 404: NotFound}

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from yarl import URL
 
-from worker.engine.images.names import DEFAULT_DOMAIN, Reference
+from worker.engine.images.reference import DEFAULT_DOMAIN, Reference
 from worker.engine.registry.config import Endpoint, RegistryConfig
 
 _HUB = URL("https://registry-1.docker.io")

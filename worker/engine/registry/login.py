@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from api.errors import InvalidArgument, ShoalError, Unauthorized, Upstream
 from api.types.auth import AuthConfig
-from worker.engine.images import names
-from worker.engine.images.names import DEFAULT_DOMAIN, Reference
-from worker.engine.registry.answers import RegistryError
+from worker.engine.images import reference as references
+from worker.engine.images.reference import DEFAULT_DOMAIN, Reference
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.responses import RegistryError
 
 _HUB_NAMES = ("", "docker.io", "index.docker.io", "registry-1.docker.io")
 
@@ -24,7 +24,7 @@ def registry_of(server: str) -> str:
     if host in _HUB_NAMES:
         return DEFAULT_DOMAIN
     try:
-        names.parse(f"{host}/x" if "." in host or ":" in host else f"{host}:443/x")
+        references.parse(f"{host}/x" if "." in host or ":" in host else f"{host}:443/x")
     except InvalidArgument:
         raise InvalidArgument(f"invalid serveraddress: {server!r}") from None
     return host

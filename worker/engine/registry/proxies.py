@@ -8,8 +8,8 @@ from urllib.request import getproxies
 import aiohttp
 from yarl import URL
 
-from worker.engine.registry.addresses import exact
 from worker.engine.registry.noproxy import excepted
+from worker.engine.registry.urls import exact
 
 
 class ExactRequest(aiohttp.ClientRequest):

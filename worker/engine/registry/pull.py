@@ -26,12 +26,17 @@ from worker.engine.images.manifest import (
     parse_manifest,
 )
 from worker.engine.images.model import ImageConfig, parse_config, platform_of
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import HOST, Platform, mismatch
 from worker.engine.images.progress import Report, silent
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
-from worker.engine.registry.answers import explain
-from worker.engine.registry.caching import (
+from worker.engine.registry.client import Repository
+from worker.engine.registry.config import Endpoint, RegistryConfig
+from worker.engine.registry.documents import Indexed, keep_documents
+from worker.engine.registry.download import LayerFetcher
+from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.responses import explain
+from worker.engine.remotecache.manifest import (
     Blobs,
     BuildCache,
     CacheConfig,
@@ -44,11 +49,6 @@ from worker.engine.registry.caching import (
     read_config,
     steps_of,
 )
-from worker.engine.registry.client import Repository
-from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.documents import Indexed, keep_documents
-from worker.engine.registry.endpoints import endpoints
-from worker.engine.registry.fetching import LayerFetcher
 
 T = TypeVar("T")
 

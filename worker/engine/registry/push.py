@@ -20,24 +20,25 @@ from api.types.auth import AuthConfig
 from base.ids import short_id
 from worker.engine.files import limits
 from worker.engine.files.compression import compress, format_of
-from worker.engine.images import manifest, names
+from worker.engine.images import manifest
+from worker.engine.images import reference as references
 from worker.engine.images.attestations import Attached
+from worker.engine.images.attestationstore import Behind
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_such_image
-from worker.engine.images.names import Reference
-from worker.engine.images.onplatform import image_for
-from worker.engine.images.origins import Came, entry_again, index_again, told_again
+from worker.engine.images.originalindex import Came, entry_again, index_again, told_again
+from worker.engine.images.platformmatch import image_for
 from worker.engine.images.platforms import for_host, parse_platform
 from worker.engine.images.progress import Message, Report, state, step
-from worker.engine.images.statementstore import Behind
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
-from worker.engine.registry import caching
-from worker.engine.registry.answers import RegistryError
-from worker.engine.registry.caching import CACHE_CONFIG, DIFF_ID, Blobs, MadeStep, Shelf, artifact
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.responses import RegistryError
+from worker.engine.remotecache import manifest as cache_manifest
+from worker.engine.remotecache.manifest import CACHE_CONFIG, DIFF_ID, Blobs, MadeStep, Shelf, artifact
 
 T = TypeVar("T")
 _PROGRESS_INTERVAL_S = 0.1
@@ -82,7 +83,9 @@ class Pusher:
         image = self._store.index.references.get(str(reference))
         if image is None:
             absent = f"An image does not exist locally with the tag: {reference.familiar_name}"
-            others = any(names.parse(key).repository == reference.repository for key in self._store.index.references)
+            others = any(
+                references.parse(key).repository == reference.repository for key in self._store.index.references
+            )
             raise NotFound(f"tag does not exist: {reference.familiar()}" if others else absent, once=absent)
 
         record = self._store.index.reference(str(reference))
@@ -237,7 +240,7 @@ class Pusher:
         """Write the layers of a build cache where no manifests are; returns the index, which is yet to be written. For
         the arguments see `write_cache`."""
         layers, documents = await self._cached(blobs, pins, images, report)
-        return caching.index(layers, documents, steps)
+        return cache_manifest.index(layers, documents, steps)
 
     async def _cached(
         self,
@@ -421,7 +424,7 @@ class Pusher:
 def _elsewhere(index: Index, layer: LayerRecord, reference: Reference) -> str:
     """Another repository of the same registry known to have this layer; "" for none."""
     for key, image in sorted(index.references.items()):
-        other = names.parse(key)
+        other = references.parse(key)
         elsewhere = other.domain == reference.domain and other.path != reference.path
         if elsewhere and other.digest and layer.chain in index.images[image].chains:
             return other.path

@@ -9,25 +9,25 @@ from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
 from api.types.distribution import Distribution
 from api.types.image import SearchResult
-from base.durations import LONG_S, Durations
-from worker.engine.images import names
+from base.histogram import LONG_S, Durations
+from worker.engine.images import reference as image_reference
+from worker.engine.images.attestationstore import Behind
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import ImageConfig
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import Platform, wanted_platform
 from worker.engine.images.progress import Report, silent
-from worker.engine.images.statementstore import Behind
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
-from worker.engine.registry.actions import service_of
-from worker.engine.registry.actionscache import open_cache
-from worker.engine.registry.caching import BuildCache, KnownFiles, KnownSteps, MadeStep, Shelf
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.distribution import distribution
 from worker.engine.registry.login import log_in
 from worker.engine.registry.pull import Puller
 from worker.engine.registry.push import Pusher, refers_to
 from worker.engine.registry.search import search
+from worker.engine.remotecache.gha import service_of
+from worker.engine.remotecache.ghaclient import open_cache
+from worker.engine.remotecache.manifest import BuildCache, KnownFiles, KnownSteps, MadeStep, Shelf
 
 
 class Registries:
@@ -55,7 +55,7 @@ class Registries:
 
         Raises: InvalidArgument, NotFound, Upstream. Cancellation stops the downloads and keeps nothing.
         """
-        return await self._pull(names.parse(reference).tagged(), auth, progress or silent, platform)
+        return await self._pull(image_reference.parse(reference).tagged(), auth, progress or silent, platform)
 
     async def fetch(self, reference: str, auth: AuthConfig | None, progress: Report, platform: Platform) -> str:
         """Pull one image for a platform, as `pull` does, but leave names as they are; returns its id.
@@ -63,18 +63,20 @@ class Registries:
         An image that is for a single platform is taken, whatever that is. Raises the errors of `pull`.
         """
         with self.pulls.timed():
-            return await self._puller.pull(names.parse(reference).tagged(), auth, progress, platform, named=False)
+            return await self._puller.pull(
+                image_reference.parse(reference).tagged(), auth, progress, platform, named=False
+            )
 
     async def look(self, reference: str, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
         """See `Puller.look`."""
-        return await self._puller.look(names.parse(reference).tagged(), auth, platform)
+        return await self._puller.look(image_reference.parse(reference).tagged(), auth, platform)
 
     async def fetch_cache(
         self, reference: str, auth: AuthConfig | None, progress: Report, stack: AsyncExitStack
     ) -> BuildCache | None:
         """See `Puller.pull_cache`."""
         with self.pulls.timed():
-            return await self._puller.pull_cache(names.parse(reference).tagged(), auth, progress, stack)
+            return await self._puller.pull_cache(image_reference.parse(reference).tagged(), auth, progress, stack)
 
     async def read_cache(self, shelf: Shelf, digest: str) -> BuildCache | None:
         """A build cache outside of registries; see `Puller.pull_cache`."""
@@ -122,13 +124,13 @@ class Registries:
         steps: Sequence[MadeStep] = (),
     ) -> None:
         """See `Pusher.push_cache`."""
-        await self._pusher.push_cache(names.parse(reference).tagged(), images, auth, report, steps)
+        await self._pusher.push_cache(image_reference.parse(reference).tagged(), images, auth, report, steps)
 
     async def pull_tags(self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = "") -> None:
         """ "Create an image" by pulling. Without a tag or digest anywhere, all tags of the repository are pulled."""
-        reference, wanted = names.parse(name), wanted_platform(platform)
+        reference, wanted = image_reference.parse(name), wanted_platform(platform)
         if tag or reference.tag or reference.digest:
-            await self._pull(names.combine(name, tag), auth, report, wanted)
+            await self._pull(image_reference.combine(name, tag), auth, report, wanted)
             return
         tags = await self._puller.tags(reference, auth)
         if not tags:
@@ -158,13 +160,13 @@ class Registries:
 
         Raises: InvalidArgument, NotFound, Upstream.
         """
-        reference = names.parse(name)
+        reference = image_reference.parse(name)
         if reference.digest:
             raise InvalidArgument("cannot push a digest reference")
         if told:
             report(refers_to(reference))
         if tag or reference.tag:
-            await self._pusher.push(names.combine(name, tag), auth, report, told=told, platform=platform)
+            await self._pusher.push(image_reference.combine(name, tag), auth, report, told=told, platform=platform)
             return
         tags = self._store.index.tags_of(reference)
         if not tags:
@@ -174,21 +176,23 @@ class Registries:
 
     async def push_index(self, name: str, auth: AuthConfig | None, report: Report) -> Descriptor:
         """Push a name as an index; see `Pusher.push_index`."""
-        return await self._pusher.push_index(names.parse(name).tagged(), auth, report)
+        return await self._pusher.push_index(image_reference.parse(name).tagged(), auth, report)
 
     async def write_images(self, shelf: Shelf, behind: Behind, references: Sequence[str], report: Report) -> Descriptor:
         """See `Pusher.write_images`."""
-        return await self._pusher.write_images(shelf, behind, [names.parse(each) for each in references], report)
+        return await self._pusher.write_images(
+            shelf, behind, [image_reference.parse(each) for each in references], report
+        )
 
     async def push_by_digest(
         self, repository: str, behind: Behind, auth: AuthConfig | None, report: Report
     ) -> Descriptor:
         """See `Pusher.push_by_digest`."""
-        return await self._pusher.push_by_digest(names.parse(repository), behind, auth, report)
+        return await self._pusher.push_by_digest(image_reference.parse(repository), behind, auth, report)
 
     async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution:
         """ "Get image information from the registry"; see `distribution.distribution`."""
-        return await distribution(names.parse(name).tagged(), auth, self._config)
+        return await distribution(image_reference.parse(name).tagged(), auth, self._config)
 
     async def search(
         self, term: str, limit: int, filters: Mapping[str, Sequence[str]], auth: AuthConfig | None = None

@@ -13,12 +13,12 @@ from api.types.auth import AuthConfig
 from api.types.image import SearchResult
 from api.wire.filters import invalid
 from worker.engine.files import limits
-from worker.engine.images.names import DEFAULT_DOMAIN, Reference, parse
-from worker.engine.registry.answers import RegistryError, small_body
+from worker.engine.images.reference import DEFAULT_DOMAIN, Reference, parse
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.responses import RegistryError, small_body
 
 LIMIT_MAX = 100
 _INDEX = URL("https://index.docker.io")

@@ -1,48 +1,36 @@
-"""Tells the monitor whether the kernel killed a process of the container for want of memory.
-
-Standard library only.
-"""
+"""Where the cgroups of a container are, of version 1 or 2."""
 
 from __future__ import annotations
 
-from base import smallfiles
+from pathlib import Path
 
-ROOT = "/sys/fs/cgroup"
+import msgspec
 
-
-class Oom:
-    """Reads the kernel's count of out-of-memory kills; must be made while the process lives."""
-
-    def __init__(self, pid: int, root: str = ROOT) -> None:
-        self._path = ""
-        try:
-            self._path = _counter_file(smallfiles.read(f"/proc/{pid}/cgroup"), root)
-        except OSError:
-            return  # the process has ended already: no cgroup, no count
-        self._before = self._count()
-
-    def happened(self) -> bool:
-        """True if the kernel killed a process here since this object was made; must be asked before the cgroup goes."""
-        return bool(self._path) and self._count() > self._before
-
-    def _count(self) -> int:
-        try:
-            for line in smallfiles.read(self._path).split("\n"):
-                name, _, value = line.partition(" ")
-                if name == "oom_kill":
-                    return int(value)
-        except OSError:
-            pass
-        return 0
+CGROUPS = Path("/sys/fs/cgroup")
 
 
-def _counter_file(membership: str, root: str) -> str:
-    """The file with an `oom_kill` line, from the text of /proc/<pid>/cgroup: v1 memory controller, else v2."""
+class Groups(msgspec.Struct, frozen=True):
+    """Where the cgroup of a process is."""
+
+    version: int
+    controllers: dict[str, Path] = msgspec.field(default_factory=dict)
+    """v1: controller -> directory; v2: all under ``."""
+
+    def directory(self, controller: str) -> Path:
+        return self.controllers.get(controller if self.version == 1 else "", Path("/nonexistent"))
+
+
+def find_groups(text: str, root: Path) -> Groups:
+    """From the text of /proc/<pid>/cgroup. Mounted v1 controllers win."""
+    controllers: dict[str, Path] = {}
     unified = ""
-    for line in membership.splitlines():
-        _, controllers, path = line.split(":", 2)
-        if "memory" in controllers.split(","):
-            return f"{root}/memory{path}/memory.oom_control"
-        if not controllers:
-            unified = f"{root}{path}/memory.events"
-    return unified
+    for line in text.splitlines():
+        _, names, path = line.split(":", 2)
+        for name in names.split(","):
+            if not name:
+                unified = path
+            elif (root / name).is_dir():
+                controllers[name] = root / name / path.lstrip("/")
+    if controllers:
+        return Groups(1, controllers)
+    return Groups(2, {"": root / unified.lstrip("/")})

@@ -18,10 +18,10 @@ from typing import Any, NoReturn
 
 from base import smallfiles
 from worker.engine.logs.jsonfile import JsonFileLog
-from worker.engine.runtime import exitfile, frames, shortcuts
+from worker.engine.runtime import exitfile, fastpath, frames
 from worker.engine.runtime.attachers import Connection
-from worker.engine.runtime.cgroups import Oom
-from worker.engine.runtime.peers import Peers, listen
+from worker.engine.runtime.clients import Peers, listen
+from worker.engine.runtime.oom import Oom
 from worker.engine.runtime.reactor import IN, Reactor
 from worker.engine.runtime.stdio import RETRY_SECONDS, Stdio
 
@@ -199,7 +199,7 @@ class Monitor:
             self._peers.send(connection, frames.FAILED, message.encode())
 
     def _start(self, connection: Connection) -> None:
-        if self._plan["state"] and shortcuts.start(self._plan["state"]):
+        if self._plan["state"] and fastpath.start(self._plan["state"]):
             self._peers.send(connection, frames.STARTED)
             return
 
@@ -312,7 +312,7 @@ class Monitor:
         """Remove the container's remains while the attachers take the last bytes, then go."""
         cleaned: list[int] = []
         state = self._plan["state"]
-        if self._plan["cleanup"] and not (state and self._exit and shortcuts.remove(state, self._plan["cgroup"])):
+        if self._plan["cleanup"] and not (state and self._exit and fastpath.remove(state, self._plan["cgroup"])):
             try:
                 self._reactor.spawn_silent(self._plan["cleanup"], cleaned.append)
             except OSError:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from api.errors import Conflict, Internal, NotFound
-from worker.engine.parts import Exit, LogEnd
+from worker.engine.interfaces import Exit, LogEnd
 from worker.engine.runtime import frames
 
 _T = TypeVar("_T")

@@ -24,12 +24,12 @@ from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base import faultpoint, smallfiles
 from base.clock import Clock, SystemClock
 from base.supervise import TaskOwner, alongside, to_its_end
-from worker.engine.parts import ContainerPlan, Exit, Process, ProcessIO
+from worker.engine.interfaces import ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer
 from worker.engine.runtime.bpf_cache import BpfCache
-from worker.engine.runtime.complaints import failure
+from worker.engine.runtime.cgroupwarmup import GracePeriod
 from worker.engine.runtime.crun import Crun
-from worker.engine.runtime.grace import GracePeriod
+from worker.engine.runtime.errors import failure
 from worker.engine.runtime.process import EndedProcess, MonitoredProcess, connect, read_exit
 from worker.engine.runtime.zygote_link import ZygoteLink
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from api.errors import InvalidArgument
 from base.clock import Clock
-from worker.engine.parts import ContainerPlan, Process, ProcessIO
+from worker.engine.interfaces import ContainerPlan, Process, ProcessIO
 from worker.engine.runtime.runtime import MonitorRuntime
 
 Command = Sequence[str]

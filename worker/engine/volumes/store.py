@@ -27,7 +27,7 @@ from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.files import pathcalls
 from worker.engine.files.sizes import tree_bytes
-from worker.engine.parts import FILLING, Events, VolumeView
+from worker.engine.interfaces import FILLING, Events, VolumeView
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import Refused
 from worker.engine.volumes.filters import matcher

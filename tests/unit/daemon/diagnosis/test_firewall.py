@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from daemon.commands.diagnosis.findings import Level
-from daemon.commands.diagnosis.firewall import Gate, gates, judge, ports_named
-from worker.engine.networks.firewall.passage import PLACES, Chain, Place
+from daemon.commands.doctor.findings import Level
+from daemon.commands.doctor.firewall import Gate, gates, judge, ports_named
+from worker.engine.networks.firewall.foreignrules import PLACES, Chain, Place
 
 THEIRS = Place("inet", "filter", "forward")
 

@@ -5,18 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from daemon.commands.diagnosis.findings import Finding, Level, as_text, wrong
-from daemon.commands.diagnosis.host import (
-    DAY_NS,
-    GIB,
-    Certificate,
-    Cgroups,
-    Disk,
-    HostFacts,
-    Port,
-    Runtime,
-    judge,
-)
+from daemon.commands.doctor.findings import Finding, Level, as_text, wrong
+from daemon.commands.doctor.host import DAY_NS, GIB, Certificate, Cgroups, Disk, HostFacts, Port, Runtime, judge
 
 NOW = 1000 * DAY_NS
 DISK = Disk("/data", "ext4", 100 * GIB, 50 * GIB, 1_000_000, 500_000)

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 
 import pytest
 
-from daemon.commands.diagnosis.findings import Level
-from daemon.commands.diagnosis.kernel import FEATURES, Kernel, has, judge, read_modules, read_options
+from daemon.commands.doctor.findings import Level
+from daemon.commands.doctor.kernel import FEATURES, Kernel, has, judge, read_modules, read_options
 
 BUILT_IN = {feature.option: "y" for feature in FEATURES}
 OVERLAY = FEATURES[0]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from msgspec.structs import replace as changed
 
 from api.server.routers.debug import ClockCheck, MemberCheck, NodeCheck
-from api.types.picture import Trouble
+from api.types.overview import Trouble
 from api.types.swarm_views import (
     DescriptionView,
     ManagerStatusView,
@@ -18,8 +18,8 @@ from api.types.swarm_views import (
 )
 from api.types.system import SwarmInfo
 from base.clock import NS
-from daemon.commands.diagnosis.findings import Finding, Level
-from daemon.commands.diagnosis.swarm import Reached, SwarmFacts, judge
+from daemon.commands.doctor.findings import Finding, Level
+from daemon.commands.doctor.swarm import Reached, SwarmFacts, judge
 
 NOW = 1_800_000_000 * NS
 CHECK = NodeCheck(clock=None, network_lag=0, managers=[], clocks={})

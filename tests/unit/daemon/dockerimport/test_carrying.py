@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 
 from api.errors import Conflict, NotFound
-from daemon.commands.dockerimport import carrying
-from daemon.commands.dockerimport.carrying import HALF_MADE, Carrier, alone, look
+from daemon.commands.dockerimport import apply
+from daemon.commands.dockerimport.apply import HALF_MADE, Carrier, alone, look
 from daemon.commands.dockerimport.dataroot import DataRoot
 from daemon.commands.dockerimport.plan import planned
+from daemon.commands.dockerimport.report import Teller
 from daemon.commands.dockerimport.source import KINDS
-from daemon.commands.dockerimport.telling import Teller
 from tests.unit.daemon.dockerimport import root as docker
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")
@@ -173,7 +173,7 @@ def test_no_container_begins_anew_in_a_volume_whose_data_is_missing(
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(carrying, "copy_tree", full)
+        patch.setattr(apply, "copy_tree", full)
         assert [each.name for each in carried(engine, source).failed] == ["db", "web", "store"]
     assert (engine.volumes, engine.containers) == ({}, {})
     assert [name for _, name in carried(engine, source).done] == ["db", "web", "store"]

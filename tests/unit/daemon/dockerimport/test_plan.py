@@ -9,10 +9,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from daemon.commands.dockerimport import networks
+from daemon.commands.dockerimport.containers import container_wish
 from daemon.commands.dockerimport.plan import There, planned
+from daemon.commands.dockerimport.report import summary
 from daemon.commands.dockerimport.source import KINDS, Container, Image, MountPoint, Network, Source, Volume
-from daemon.commands.dockerimport.telling import summary
-from daemon.commands.dockerimport.wishes import container_wish
 from tests.unit.daemon.dockerimport import root as docker
 
 APP = Image("sha256:" + "a" * 64, b"{}", (), ("app:1", "app:latest"))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import io
 
+from daemon.commands.dockerimport.report import INTERVAL_S, Teller, summary
 from daemon.commands.dockerimport.source import Left
-from daemon.commands.dockerimport.telling import INTERVAL_S, Teller, summary
 
 
 def test_large_things_are_told_now_and_then() -> None:

@@ -15,14 +15,14 @@ import msgspec
 
 from api.errors import Conflict, Internal
 from base.clock import Clock, rfc3339nano
-from worker.engine.builder.language.evaluate import Config
+from worker.engine.builder.dockerfile.evaluate import Config
 from worker.engine.files.difftar import write_layer
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.model import HistoryEntry, ImageConfig, platform_of
-from worker.engine.images.names import Reference
 from worker.engine.images.platforms import HOST, Platform
+from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
-from worker.engine.registry.caching import KnownFiles
+from worker.engine.remotecache.manifest import KnownFiles
 
 
 class NewImage(msgspec.Struct, frozen=True):

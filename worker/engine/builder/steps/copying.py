@@ -12,10 +12,10 @@ import posixpath
 import threading
 
 from api.errors import InvalidArgument
-from worker.engine.builder.steps.aside import Aside
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.fileattrs import Look
 from worker.engine.builder.steps.merging import copy_one, merge
 from worker.engine.builder.steps.sources import Source, reason_of
+from worker.engine.builder.steps.staging import Aside
 from worker.engine.files import directories
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.extract import ExtractOptions, extract

@@ -16,19 +16,19 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
-from worker.engine.builder import git, keys
+from worker.engine.builder import cachekey, git
+from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
+from worker.engine.builder.dockerfile import shell
+from worker.engine.builder.dockerfile.evaluate import NOP, join
+from worker.engine.builder.dockerfile.globs import Ignored, may_match_nothing
+from worker.engine.builder.dockerfile.heredocs import Heredoc, announced
+from worker.engine.builder.dockerfile.modes import parse_mode
+from worker.engine.builder.dockerfile.parser import Instruction
 from worker.engine.builder.downloads import download, is_web_address
-from worker.engine.builder.keys import UNKNOWN, Copied, Files
-from worker.engine.builder.language import words
-from worker.engine.builder.language.dockerfile import Instruction
-from worker.engine.builder.language.evaluate import NOP, join
-from worker.engine.builder.language.globs import Ignored, may_match_nothing
-from worker.engine.builder.language.heredocs import Heredoc, announced
-from worker.engine.builder.language.modes import parse_mode
 from worker.engine.builder.steps import copying, sources
-from worker.engine.builder.steps.checksums import checksum
-from worker.engine.builder.steps.layering import Layering, Origin, opened
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.contenthash import checksum
+from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.layers import Layering, Origin, opened
 from worker.engine.builder.steps.owners import owner_of
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.workspace import MountedRoot
@@ -150,7 +150,7 @@ class _Copy:
             here = taken.root >= 0
             content = await disk.run(checksum, taken.root, taken.paths, sent=sent) if here else ""
             copied = [Copied(taken.origin.files, list(taken.paths), content), *copied]
-        return keys.copy(
+        return cachekey.copy(
             self._layers.files,
             copied,
             destination.rstrip("/") + "/." if target.endswith("/.") else destination or "/",
@@ -225,11 +225,11 @@ class _Copy:
 
     async def _document(self, stack: contextlib.AsyncExitStack, document: Heredoc) -> Source:
         state, tools = self._layers.state, self._layers.job.tools
-        text = words.fill(document.text, state.variables(), state.escape) if document.expand else document.text
+        text = shell.fill(document.text, state.variables(), state.escape) if document.expand else document.text
         home = await stack.enter_async_context(tools.workspace.directory())
         data = text.encode("utf-8", "surrogateescape")
         await tools.disk.run(_write, home / "document", data)
-        self._taken.documents.append(keys.document(document.name, data))
+        self._taken.documents.append(cachekey.document(document.name, data))
         digest = hashlib.sha256(document.name.encode() + b"\0" + data).hexdigest()
         return Source(opened(stack, home), "document", False, f"file:{digest}", document.name)
 

@@ -8,9 +8,9 @@ import stat
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument
-from worker.engine.builder.steps.aside import Aside
-from worker.engine.builder.steps.look import Look
+from worker.engine.builder.steps.fileattrs import Look
 from worker.engine.builder.steps.sources import Source
+from worker.engine.builder.steps.staging import Aside
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tree import Attributes, copy_entry, remove_at
 

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from api.errors import InvalidArgument
 from base.text import whole
-from worker.engine.builder.steps.look import ROOT
-from worker.engine.containers.root.inroot import read_text
+from worker.engine.builder.steps.fileattrs import ROOT
+from worker.engine.containers.rootfs.inroot import read_text
 from worker.engine.runtime.users import MAX_ID, resolve
 
 _UNCLEAR = "unable to convert uid/gid chown string to host mapping"

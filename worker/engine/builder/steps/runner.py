@@ -29,9 +29,9 @@ from api.types.mount import Mount
 from api.types.stream import AttachOptions
 from base.ids import short_id
 from base.supervise import to_its_end
+from worker.engine.containers.io.attach import AttachSession
 from worker.engine.containers.model import BUILD_LABEL
-from worker.engine.containers.seen.attach import AttachSession
-from worker.engine.parts import STDERR
+from worker.engine.interfaces import STDERR
 
 _FRAME_HEAD = 8
 _NO_PROGRAM = b"xec format error"

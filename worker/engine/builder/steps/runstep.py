@@ -8,13 +8,13 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument, NotSupported
-from worker.engine.builder import keys
-from worker.engine.builder.keys import UNKNOWN, Copied, Files
-from worker.engine.builder.language.dockerfile import Instruction
-from worker.engine.builder.language.evaluate import Config, script_of
-from worker.engine.builder.language.mountflags import MountWish, parse_mounts
-from worker.engine.builder.steps.layering import Layering
-from worker.engine.builder.steps.mounting import Mounting
+from worker.engine.builder import cachekey
+from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
+from worker.engine.builder.dockerfile.evaluate import Config, script_of
+from worker.engine.builder.dockerfile.mountflags import MountWish, parse_mounts
+from worker.engine.builder.dockerfile.parser import Instruction
+from worker.engine.builder.steps.layers import Layering
+from worker.engine.builder.steps.runmounts import Mounting
 from worker.engine.builder.steps.runner import Command, CommandFailed
 from worker.engine.images.platforms import HOST
 
@@ -127,4 +127,4 @@ def _files(
     env = {name: variables[name] for name in state.order}
     network = request.network_mode if network == "default" else network
     platform = (layers.platform or HOST).usual
-    return keys.run(layers.files, words, env, state.config, platform, network, mounts, mounted)
+    return cachekey.run(layers.files, words, env, state.config, platform, network, mounts, mounted)

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from worker.engine.builder.language.globs import component_matcher, has_wildcards
+from worker.engine.builder.dockerfile.globs import component_matcher, has_wildcards
 from worker.engine.files.openat2 import open_directory, open_in_root
 
 _CHUNK = 1 << 20

@@ -15,7 +15,7 @@ import msgspec
 
 from api.errors import Internal
 from base.offload import Pool
-from worker.engine.builder.steps.aside import Aside
+from worker.engine.builder.steps.staging import Aside
 from worker.engine.files.tree import remove_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.syscalls import mounts

@@ -10,8 +10,8 @@ from typing import Protocol
 import msgspec
 
 from worker.engine.logs.drivers import connections, options
-from worker.engine.logs.drivers.about import About, tag
 from worker.engine.logs.drivers.formats import Fluentd, Gelf, Journald, Syslog, chunk_name
+from worker.engine.logs.drivers.info import About, tag
 from worker.engine.logs.drivers.splunk import Collector, Splunk
 from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine

@@ -18,7 +18,7 @@ import msgspec
 
 from base.clock import NS
 from base.text import one_line
-from worker.engine.logs.drivers.about import About
+from worker.engine.logs.drivers.info import About
 from worker.engine.logs.drivers.options import syslog_address, syslog_facility, truth
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.jsonfile import PART_BYTES

@@ -15,7 +15,7 @@ from urllib.parse import SplitResult, urlsplit
 from api.errors import InvalidArgument, NotFound
 from api.types.container import LogConfig
 from api.wire.booleans import FALSE, TRUE, parse_bool
-from base import patterns, trust
+from base import regex, tlsclient
 from base.clock import NS, parse_duration
 from base.text import size as parse_size
 from base.text import whole
@@ -204,8 +204,8 @@ def seconds(options: Mapping[str, str], name: str, default_s: float) -> float:
 def _details(options: Mapping[str, str]) -> None:
     for name in ("labels-regex", "env-regex"):
         try:
-            patterns.compiled(options.get(name, ""))
-        except patterns.BadPattern as error:
+            regex.compiled(options.get(name, ""))
+        except regex.BadPattern as error:
             raise InvalidArgument(f"{name}: {options[name]!r} is no regular expression: {error}") from None
 
 
@@ -242,7 +242,7 @@ def syslog_tls_files(options: Mapping[str, str]) -> tuple[str, str, str]:
 
 def syslog_tls(options: Mapping[str, str]) -> ssl.SSLContext:
     """Raises OSError, ValueError for unusable files."""
-    return trust.context_of_files(*syslog_tls_files(options), verify="syslog-tls-skip-verify" not in options)
+    return tlsclient.context_of_files(*syslog_tls_files(options), verify="syslog-tls-skip-verify" not in options)
 
 
 def syslog_facility(options: Mapping[str, str]) -> int:

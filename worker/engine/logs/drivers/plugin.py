@@ -17,9 +17,9 @@ from typing import Annotated
 from api.errors import ShoalError
 from api.wire.protobuf import Message, encode
 from base.ids import hex_id
-from worker.engine.logs.drivers.about import About, information
 from worker.engine.logs.drivers.connections import LOOK_S, SETTLE_S, Link
 from worker.engine.logs.drivers.formats import is_part
+from worker.engine.logs.drivers.info import About, information
 from worker.engine.logs.entries import LogLine
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import ASK_S, LOG, LOGGING, Failure, Plugin, Refused

@@ -16,10 +16,10 @@ import aiohttp
 import msgspec
 
 from api.errors import InvalidArgument
-from base import trust
+from base import tlsclient
 from base.clock import NS
-from worker.engine.logs.drivers.about import About
 from worker.engine.logs.drivers.connections import SETTLE_S
+from worker.engine.logs.drivers.info import About
 from worker.engine.logs.drivers.options import truth
 from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
@@ -115,7 +115,7 @@ class Collector:
             body, headers["Content-Encoding"] = gzip.compress(body, self._level), "gzip"
         try:
             if self._context is None:
-                reading = partial(trust.context_of_files, self._authorities, "", "", verify=self._verify)
+                reading = partial(tlsclient.context_of_files, self._authorities, "", "", verify=self._verify)
                 self._context = await load_tls([self._authorities], reading)
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=SETTLE_S)) as session,

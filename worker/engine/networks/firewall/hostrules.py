@@ -16,10 +16,10 @@ import msgspec
 
 from api.errors import Internal
 from base.offload import Pool
-from worker.engine.networks.firewall import passage, rules
-from worker.engine.networks.firewall.guard import Change
-from worker.engine.networks.firewall.others import Firewalls, outward_bridges
+from worker.engine.networks.firewall import foreignrules, rules
+from worker.engine.networks.firewall.foreign import Firewalls, outward_bridges
 from worker.engine.networks.firewall.rules import IPV4, IPV6, Element, Family
+from worker.engine.networks.firewall.watch import Change
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.forwarding import Forwarding
 from worker.engine.networks.kernel.nft import Context, Nft, apply_here
@@ -32,7 +32,7 @@ LOOK_AGAIN_S = 0.1
 NAMED_MAX = 5
 """Differences that a log message lists."""
 
-_THEIRS = {place.table for place in passage.PLACES}
+_THEIRS = {place.table for place in foreignrules.PLACES}
 _HEAD = re.compile(r"^\t(?:chain|map|set) (\S+) \{\n", re.MULTILINE)
 
 
@@ -65,7 +65,7 @@ class HostRules:
         self._open_router = open_router
         self._nft = Nft()
         self._pool = Pool("rules", 1)
-        self._firewalls = Firewalls(passage.OWN + table.rpartition("_")[2], self._nft, self._pool)
+        self._firewalls = Firewalls(foreignrules.OWN + table.rpartition("_")[2], self._nft, self._pool)
         self._families: tuple[Family, ...] = (IPV4,)
         """Families with a table. A new daemon finds a table for IPv6 by its records and notes: only a daemon with a
         record of an IPv6 network has written such a table."""

@@ -15,7 +15,7 @@ import subprocess
 from pathlib import Path
 
 from api.errors import Internal
-from worker.engine.networks.firewall.passage import Chain, Place, Step
+from worker.engine.networks.firewall.foreignrules import Chain, Place, Step
 
 _NAMES = {"ip": Path("/proc/thread-self/net/ip_tables_names"), "ip6": Path("/proc/thread-self/net/ip6_tables_names")}
 _PROGRAMS = {"ip": "iptables-legacy", "ip6": "ip6tables-legacy"}

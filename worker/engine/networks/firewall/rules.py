@@ -14,7 +14,7 @@ with many networks as with few. Only when the chains themselves change, one tran
   router for its neighbours. Containers and virtual machines on other programs' bridges still get out. Packets that
   another program redirects (dnat) still arrive.
 - No rule can lead from `::1` to a container: the kernel drops answers to `::1` that come in by a bridge. So
-  packets to `::1` go to the relay (`carrying.py`). The relay does not know SCTP: `refuse` rejects such packets at once,
+  packets to `::1` go to the relay (`ports/proxy.py`). The relay does not know SCTP: `refuse` rejects such packets at once,
   so clients of `localhost` try 127.0.0.1 next.
 """
 
@@ -29,7 +29,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.wire.ipam import parse_address6
-from worker.engine.networks.firewall import words
+from worker.engine.networks.firewall import quote
 from worker.engine.networks.model import (
     OPTION_MODE,
     OPTION_MODE6,
@@ -83,12 +83,12 @@ class BridgeRules(msgspec.Struct, frozen=True):
     @property
     def name(self) -> str:
         """The link's name, quoted for rules."""
-        return words.link(self.link)
+        return quote.link(self.link)
 
     @property
     def addresses(self) -> str:
         """The subnet, written for rules."""
-        return words.address(self.subnet)
+        return quote.address(self.subnet)
 
 
 def bridges(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
@@ -143,12 +143,12 @@ def table_name(data_root: str) -> str:
 
 def element(port: PublishedPort) -> Element:
     """The element of a published port."""
-    target = f"{words.address(port.container_ip)} . {port.container_port}"
+    target = f"{quote.address(port.container_ip)} . {port.container_port}"
     if port.direct:
         return f"{port.protocol}_open", target, ""
     if port.host_ip in (ANY, ANY6):
         return f"{port.protocol}_any", str(port.host_port), target
-    return f"{port.protocol}_at", f"{words.address(port.host_ip)} . {port.host_port}", target
+    return f"{port.protocol}_at", f"{quote.address(port.host_ip)} . {port.host_port}", target
 
 
 def family_of(port: PublishedPort) -> Family:
@@ -334,7 +334,7 @@ def _source_rules(bridges: Iterable[BridgeRules], family: Family) -> Iterable[st
     yield f"{word} saddr . oifname @own accept"
     for bridge in bridges:
         if bridge.source and bridge.translated:
-            yield f"{word} saddr {bridge.addresses} snat to {words.address(bridge.source)}"
+            yield f"{word} saddr {bridge.addresses} snat to {quote.address(bridge.source)}"
     yield f"{word} saddr @masqueraded masquerade"
 
 
@@ -361,7 +361,7 @@ def _forward_rules(family: Family) -> Iterable[str]:
 
 
 def _stranger_rules(outward: Collection[str]) -> Iterable[str]:
-    names = [words.link(name) for name in outward]
+    names = [quote.link(name) for name in outward]
     for name in names:  # frames between two ports of a bridge, where the kernel shows these to firewalls
         yield f"iifname {name} oifname {name} accept"
     yield "ct status dnat accept"

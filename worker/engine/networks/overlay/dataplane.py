@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from api.errors import ShoalError
 from api.types.dataplane import OverlayChange
 from base.supervise import TaskOwner
-from worker.engine.networks.firewall.guard import Guard
 from worker.engine.networks.firewall.hostrules import HostRules
-from worker.engine.networks.overlay.mesh import Mesh
+from worker.engine.networks.firewall.watch import Guard
+from worker.engine.networks.overlay.ingress import Mesh
 from worker.engine.networks.overlay.overlays import Overlays, Report
 
 log = logging.getLogger(__name__)

@@ -31,14 +31,14 @@ from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
-from worker.engine.networks.catalog import Catalog
 from worker.engine.networks.endpoints import not_attachable
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
 from worker.engine.networks.kernel.nft import Context, apply_here, remove_here
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.overlay import balancing, vxlan
+from worker.engine.networks.overlay import loadbalancer, vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks
+from worker.engine.networks.store import Catalog
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -196,7 +196,7 @@ class Overlays:
         networks = _balanced(sandbox, self.state)
         before, after = changed_backends(effect, networks)
         held = {vip: known[vip] for vip in {*before, *after} if vip in known}
-        commands = balancing.change_client(held, after)
+        commands = loadbalancer.change_client(held, after)
         ended = ended_tasks(effect, networks)
         if not commands and not ended:
             return
@@ -280,13 +280,13 @@ class Overlays:
             if any(made.overlay for made in sandbox.endpoints):
                 await self._write_client(sandbox)
             else:
-                await self._run(netns.call, Path(sandbox.netns), lambda: remove_here(balancing.TABLE))
+                await self._run(netns.call, Path(sandbox.netns), lambda: remove_here(loadbalancer.TABLE))
                 self._clients.pop(sandbox.id, None)
 
     async def _write_client(self, sandbox: SandboxRecord) -> None:
         wanted = self.state.backends(_balanced(sandbox, self.state))
         had6 = any(":" in vip for vip in self._clients.get(sandbox.id, ()))
-        commands = balancing.whole_client(wanted, ipv6=had6 or _has_ipv6(sandbox))
+        commands = loadbalancer.whole_client(wanted, ipv6=had6 or _has_ipv6(sandbox))
         await self._run(_apply_in, Path(sandbox.netns), commands)
         self._clients[sandbox.id] = wanted
 
@@ -507,14 +507,14 @@ def _client_is(namespace: Path, wanted: Backends, *, ipv6: bool) -> bool:
     def read() -> str:
         context = Context()
         try:
-            return "".join(context.run(f"list table {word} {balancing.TABLE}") for word in ("ip", "ip6")[: 1 + ipv6])
+            return "".join(context.run(f"list table {word} {loadbalancer.TABLE}") for word in ("ip", "ip6")[: 1 + ipv6])
         except Internal:
             return ""  # the table does not exist
         finally:
             context.free()
 
     def write_and_read() -> str:
-        apply_here(balancing.whole_client(wanted, ipv6=ipv6))
+        apply_here(loadbalancer.whole_client(wanted, ipv6=ipv6))
         return read()
 
-    return balancing.tokens(netns.call(namespace, read)) == balancing.tokens(netns.in_new(write_and_read))
+    return loadbalancer.tokens(netns.call(namespace, read)) == loadbalancer.tokens(netns.in_new(write_and_read))

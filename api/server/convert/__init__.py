@@ -1,0 +1,1 @@
+"""Converts the swarm's domain objects to API JSON."""

@@ -1,0 +1,336 @@
+"""Swarm domain objects as the JSON of the API (v1.24 sections 3.7 to 3.10, and later additions). Pure.
+
+Invariant: a spec read here and sent back unchanged is the same spec: beyond the stored fields, only defaults are shown.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from api.server.convert import specs
+from api.server.convert.meta import head, plain
+from api.server.convert.overlay import attachment_view
+from api.types.objects import (
+    MISPLACED,
+    Cluster,
+    Endpoint,
+    JobStatus,
+    NetworkAttachment,
+    Node,
+    ScalingStep,
+    Service,
+    Signer,
+    SwarmNetwork,
+    Task,
+    TaskCounts,
+    TaskState,
+    TaskStatus,
+    UpdateStatus,
+    Waiting,
+)
+from api.types.swarm import (
+    RESTART_DELAY_NS,
+    STOP_GRACE_NS,
+    EndpointSpec,
+    NodeSpec,
+    PortConfig,
+    ServiceSpec,
+    SwarmSpec,
+    TaskSpec,
+)
+from api.types.swarm_views import (
+    ClusterView,
+    ContainerStatusView,
+    DescriptionView,
+    EndpointView,
+    EngineView,
+    Iteration,
+    JobStatusView,
+    JoinTokensView,
+    ManagerStatusView,
+    NodeStatusView,
+    NodeView,
+    PlatformView,
+    PluginView,
+    PortStatusView,
+    ResourcesView,
+    ScalingView,
+    ServiceStatusView,
+    ServiceView,
+    SpecBody,
+    SwarmView,
+    TaskStatusView,
+    TaskView,
+    TLSInfoView,
+    UpdateStatusView,
+    VirtualIPView,
+    WaitingView,
+)
+from api.wire.hints import cure
+from api.wire.pools import PORT, address_pools
+from base.clock import rfc3339nano
+
+Signers = Mapping[str, Signer]
+"""By the digest of a root; under "" the present signer."""
+
+
+def swarm_view(cluster: Cluster, signers: Signers) -> SwarmView:
+    tokens = JoinTokensView(worker=cluster.join_tokens.worker, manager=cluster.join_tokens.manager)
+    return SwarmView(**_cluster(cluster, signers), join_tokens=tokens)
+
+
+def cluster_info(cluster: Cluster, signers: Signers) -> ClusterView:
+    """The cluster in `GET /info`, for everybody: without the join tokens."""
+    return ClusterView(**_cluster(cluster, signers))
+
+
+def _cluster(cluster: Cluster, signers: Signers) -> dict[str, Any]:
+    pools = address_pools(cluster.wire)
+    return {
+        **head(cluster.id, cluster.meta),
+        "spec": swarm_spec_body(cluster.spec),
+        "tls_info": tls_info(signers, ""),
+        "root_rotation_in_progress": cluster.root_rotation is not None,
+        "default_addr_pool": [str(pool) for pool, _ in pools.bases],
+        "subnet_size": pools.bases[0][1],
+        "data_path_port": cluster.wire.port or PORT,
+    }
+
+
+def tls_info(signers: Signers, digest: str) -> TLSInfoView | UnsetType:
+    """Facts about the root with this digest; UNSET if the root is none of the swarm's."""
+    signer = signers.get(digest)
+    if signer is None:
+        return UNSET
+    return TLSInfoView(
+        trust_root=signer.trusted_pem.decode(),
+        cert_issuer_subject=b64encode(signer.subject).decode(),
+        cert_issuer_public_key=b64encode(signer.public_key).decode(),
+    )
+
+
+def swarm_spec_body(spec: SwarmSpec) -> SpecBody:
+    body = plain(spec)
+    for part in ("Orchestration", "Raft", "Dispatcher", "CAConfig", "TaskDefaults"):
+        body.setdefault(part, {})
+    body.setdefault("Labels", {})
+    body["EncryptionConfig"] = {"AutoLockManagers": spec.encryption_config.auto_lock_managers}
+    return body
+
+
+def node_view(node: Node, signers: Signers) -> NodeView:
+    manager = node.manager_status
+    return NodeView(
+        **head(node.id, node.meta),
+        spec=node_spec_body(node.spec),
+        description=_description(node, signers),
+        status=NodeStatusView(
+            state=node.status.state.value, message=node.status.message or UNSET, addr=node.status.addr or UNSET
+        ),
+        manager_status=UNSET
+        if manager is None
+        else ManagerStatusView(leader=manager.leader or UNSET, reachability=manager.reachability, addr=manager.addr),
+    )
+
+
+def node_spec_body(spec: NodeSpec) -> SpecBody:
+    body = plain(spec)
+    body.setdefault("Labels", {})
+    return body
+
+
+def _description(node: Node, signers: Signers) -> DescriptionView:
+    known = node.description
+    if known is None:
+        return DescriptionView()
+    return DescriptionView(
+        hostname=known.hostname,
+        platform=PlatformView(architecture=known.architecture, os=known.os),
+        resources=ResourcesView(
+            nano_cpus=known.nano_cpus,
+            memory_bytes=known.memory_bytes,
+            generic_resources=known.generic_resources or UNSET,
+        ),
+        engine=EngineView(
+            engine_version=known.engine.engine_version,
+            labels=known.engine.labels,
+            plugins=[PluginView(type=kind, name=name) for kind, name in known.engine.plugins],
+        ),
+        tls_info=tls_info(signers, known.root_digest) if known.root_digest else UNSET,
+    )
+
+
+def service_view(
+    service: Service,
+    *,
+    defaults: bool = False,
+    counts: TaskCounts | None = None,
+    waiting: Sequence[Waiting] = (),
+    next_run: int | None = None,
+    first: bool = False,
+) -> ServiceView:
+    """`defaults`: the spec shows the defaults in force for fields left out. `first`: in the shape of API 1.24."""
+
+    def shown(spec: ServiceSpec, *, defaults: bool = False) -> SpecBody:
+        if not first:
+            return specs.service_spec(spec, defaults=defaults)
+        return _with_defaults(service_spec_body(spec)) if defaults else service_spec_body(spec)
+
+    return ServiceView(
+        **head(service.id, service.meta),
+        spec=shown(service.spec, defaults=defaults),
+        previous_spec=UNSET if service.previous_spec is None else shown(service.previous_spec),
+        endpoint=_endpoint(service.endpoint, service.spec.endpoint_spec, first=first),
+        update_status=UNSET if service.update_status is None else _update_status(service.update_status),
+        service_status=UNSET if counts is None else ServiceStatusView(**counts._asdict()),
+        job_status=UNSET if service.job is None else _job_status(service.job),
+        waiting=[_waiting(each) for each in waiting] or UNSET,
+        next_run=UNSET if next_run is None else rfc3339nano(next_run),
+        last_scaling=UNSET if service.last_scaling is None else _scaling(service.last_scaling),
+    )
+
+
+def _scaling(step: ScalingStep) -> ScalingView:
+    return ScalingView(at=rfc3339nano(step.at), before=step.before, after=step.after, reason=step.reason)
+
+
+def _waiting(each: Waiting) -> WaitingView:
+    return WaitingView(
+        task_id=each.task_id,
+        slot=each.slot or UNSET,
+        node_id=each.node_id or UNSET,
+        state=each.state.label,
+        since=rfc3339nano(each.since),
+        reason=each.reason,
+        cure=each.cure or UNSET,
+    )
+
+
+def _job_status(job: JobStatus) -> JobStatusView:
+    return JobStatusView(job_iteration=Iteration(index=job.iteration), last_execution=rfc3339nano(job.started_at))
+
+
+def service_spec_body(spec: ServiceSpec) -> SpecBody:
+    body = plain(spec)
+    body.setdefault("Labels", {})
+    body["TaskTemplate"] = task_spec_body(spec.task_template)
+    body["EndpointSpec"] = endpoint_spec_body(spec.endpoint_spec)
+    if spec.update_config is not None:
+        config = spec.update_config
+        body["UpdateConfig"]["Parallelism"] = config.parallelism
+        body["UpdateConfig"]["FailureAction"] = config.failure_action
+    return body
+
+
+def _with_defaults(body: SpecBody) -> SpecBody:
+    container, policy = body["TaskTemplate"]["ContainerSpec"], body["TaskTemplate"]["RestartPolicy"]
+    container.setdefault("StopGracePeriod", STOP_GRACE_NS)
+    container.setdefault("DNSConfig", {})
+    policy.setdefault("Delay", RESTART_DELAY_NS)
+    for name in ("UpdateConfig", "RollbackConfig") if not body["Mode"].keys() & {"ReplicatedJob", "GlobalJob"} else ():
+        rules = {"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0, "Order": "stop-first"}
+        body[name] = rules | body.get(name, {})
+    return body
+
+
+def task_spec_body(spec: TaskSpec) -> SpecBody:
+    body = plain(spec)
+    container = body.setdefault("ContainerSpec", {})
+    for shown, mount in zip(container.get("Mounts", []), spec.container_spec.mounts, strict=True):
+        shown["Type"] = mount.type
+    resources = body.setdefault("Resources", {})
+    resources.setdefault("Limits", {})
+    resources.setdefault("Reservations", {})
+    policy = body.setdefault("RestartPolicy", {})
+    policy.setdefault("Condition", "any")
+    policy.setdefault("MaxAttempts", 0)
+    body.setdefault("Placement", {})
+    return body
+
+
+def endpoint_spec_body(spec: EndpointSpec | None) -> SpecBody:
+    spec = spec or EndpointSpec()
+    body: SpecBody = {"Mode": spec.mode}
+    if spec.ports:
+        body["Ports"] = [_port(port) for port in spec.ports]
+    return body
+
+
+def _port(port: PortConfig) -> SpecBody:
+    body = plain(port)
+    body["Protocol"] = port.protocol
+    body["PublishMode"] = port.publish_mode
+    return body
+
+
+def _endpoint(endpoint: Endpoint | None, spec: EndpointSpec | None, *, first: bool) -> EndpointView:
+    if endpoint is None or not (first or endpoint.ports or endpoint.virtual_ips):
+        return EndpointView(spec={})
+    return EndpointView(
+        spec=endpoint_spec_body(spec),
+        ports=[_port(port) for port in endpoint.ports] or UNSET,
+        virtual_ips=[VirtualIPView(network_id=vip.network_id, addr=vip.addr) for vip in endpoint.virtual_ips] or UNSET,
+    )
+
+
+def _update_status(status: UpdateStatus) -> UpdateStatusView:
+    return UpdateStatusView(
+        state=status.state,
+        started_at=rfc3339nano(status.started_at),
+        completed_at=rfc3339nano(status.completed_at) if status.completed_at else UNSET,
+        message=status.message,
+    )
+
+
+def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *, first: bool = False) -> TaskView:
+    """`networks`: the swarm's, by id; a place on a removed network is left out. `first`: in the shape of API 1.24."""
+    status = _shown(task.status)
+    made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
+    places = [(place, (networks or {}).get(place.network_id)) for place in (*task.networks, *made)]
+    attachments = [attachment_view(place, network, first=first) for place, network in places if network is not None]
+    return TaskView(
+        **head(task.id, task.meta),
+        name=task.name,
+        labels=task.labels,
+        spec=task_spec_body(task.spec) if first else specs.task_spec(task.spec),
+        service_id=task.service_id or UNSET,
+        slot=task.shown_slot or UNSET,
+        node_id=task.node_id or UNSET,
+        status=TaskStatusView(
+            timestamp=rfc3339nano(status.timestamp),
+            state=status.state.label,
+            message=status.message or UNSET,
+            err=status.err or UNSET,
+            container_status=_container_status(status, first=first),
+            port_status=PortStatusView(ports=[_port(port) for port in status.ports] or UNSET),
+        ),
+        desired_state=task.wish,
+        networks_attachments=attachments or UNSET,
+        job_iteration=UNSET if task.job_iteration is None else Iteration(index=task.job_iteration),
+        generic_resources=task.generic_resources or UNSET,
+        cure=cure(task) or UNSET,
+    )
+
+
+def _shown(status: TaskStatus) -> TaskStatus:
+    """dockerd calls a task rejected whose node no longer meets the constraints. In the store such a task is shut down,
+    because a rejection would count as a failure of the service."""
+    if status.state is TaskState.SHUTDOWN and status.err == MISPLACED:
+        return replace(status, state=TaskState.REJECTED, message="task rejected by constraint enforcer")
+    return status
+
+
+def _container_status(status: TaskStatus, *, first: bool) -> ContainerStatusView | UnsetType:
+    """API 1.24 leaves out zeros; later versions have all fields once there is a container, and none before."""
+    if first:
+        return ContainerStatusView(
+            container_id=status.container_id or UNSET, pid=status.pid or UNSET, exit_code=status.exit_code or UNSET
+        )
+    if not status.container_id:
+        return UNSET
+    return ContainerStatusView(container_id=status.container_id, pid=status.pid, exit_code=status.exit_code)

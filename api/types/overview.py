@@ -1,0 +1,116 @@
+"""The content of `GET /swarm/picture`: a few facts about each object, first of all objects, then of changed ones.
+
+docs/endpoints.md describes the messages for clients.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from api.types.naming import docker_name
+
+
+class NodeMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+    id: str
+    name: str = ""
+    state: str = ""
+    message: str = ""
+    availability: str = "active"
+    role: str = "worker"
+    addr: str = ""
+    nano_cpus: int = 0
+    memory_bytes: int = 0
+
+
+class PortMark(msgspec.Struct, array_like=True):
+    published: int
+    target: int
+    protocol: str
+    mode: str
+    """`ingress` or `host`."""
+
+
+class ServiceMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+    id: str
+    name: str = ""
+    image: str = ""
+    stack: str = ""
+    mode: str = "replicated"
+    """`replicated`, `global`, `replicated-job` or `global-job`."""
+    replicas: int = 0
+    """Number of tasks that shall run at once; 0 for services with a task on each node."""
+    update_state: str = ""
+    update_message: str = ""
+    update_done: int = 0
+    """During an update or a rollback, also a paused one: number of tasks with the service's present spec. 0
+    otherwise."""
+    update_of: int = 0
+    """The number of tasks to be updated in all."""
+    nano_cpus: int = 0
+    """Reserved by each task; likewise the memory."""
+    memory_bytes: int = 0
+    ports: list[PortMark] = []
+
+
+class TaskMark(msgspec.Struct, array_like=True):
+    """A list, not an object: there may be 30,000 tasks."""
+
+    id: str
+    service_id: str
+    node_id: str
+    slot: int
+    state: str
+    desired: str
+    since: int
+    """Seconds since the epoch."""
+    reason: str
+    """The reason of a task that does not run."""
+
+
+class UseMark(msgspec.Struct, array_like=True):
+    """The use of a node's host, as `api.types.usage.NodeUse`; a list, because all of them change all the time."""
+
+    node_id: str
+    cpu: int
+    memory_bytes: int
+    disk_bytes: int
+    disk_size: int
+
+
+class Trouble(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True):
+    """Something that is wrong with the swarm."""
+
+    about: str
+    """`managers`, `membership`, `raft`, `nodes`, `disk`, `certificates`, `updates`, `volumes` or `tasks`."""
+    kind: str = ""
+    """`node` or `service`; "" for the swarm itself. The next two name the object."""
+    id: str = ""
+    name: str = ""
+    what: str
+    """A short sentence, without a full stop."""
+    why: str = ""
+    cure: str = ""
+    """A command, or other advice."""
+
+
+class PictureMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+    """A line of the stream. Absent fields have not changed."""
+
+    begins: bool = False
+    """Forget everything: all objects follow, until `whole`."""
+    whole: bool = False
+    leader: str | msgspec.UnsetType = msgspec.UNSET
+    """The node of the leading manager; "" without a leader."""
+    silent: list[str] | msgspec.UnsetType = msgspec.UNSET
+    """All nodes whose managers are silent to the leader."""
+    nodes: list[NodeMark] = []
+    services: list[ServiceMark] = []
+    tasks: list[TaskMark] = []
+    """Tasks that run or shall run."""
+    ended: list[TaskMark] = []
+    """Tasks that neither run nor shall run, from now on; each is told once."""
+    gone: list[str] = []
+    """Ids of removed nodes and services."""
+    uses: list[UseMark] = []
+    troubles: list[Trouble] | msgspec.UnsetType = msgspec.UNSET
+    """All that is wrong now, the worst first."""

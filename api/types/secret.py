@@ -1,0 +1,53 @@
+"""Secrets and configs: files kept by a swarm for its services' containers. Both are payloads.
+
+Their data appears in no log and no error: the representation leaves the data out.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final, Literal
+
+from api.types.base import Record, Spec, Unserved
+from api.types.objects import Meta
+from api.types.swarm import Driver
+
+Kind = Literal["secret", "config"]
+
+
+class PayloadSpec(Spec, frozen=True, kw_only=True):
+    name: str = ""
+    labels: dict[str, str] = {}
+    data: bytes = b""
+    """Base64 in JSON."""
+    templating: Driver | None = None
+    """`golang`: the data is filled in for each task (api.wire.templates)."""
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}(name={self.name!r}, {len(self.data)} bytes)"
+
+
+class SecretBody(PayloadSpec, frozen=True, kw_only=True):
+    """In the form of clients."""
+
+    unserved: ClassVar[Unserved] = {"Driver": ()}
+
+
+class Payload(Record, frozen=True, kw_only=True):
+    """In the form for nodes."""
+
+    id: str
+    meta: Meta = Meta()
+    spec: PayloadSpec = PayloadSpec()
+    followed: bool = False
+    """The payload has taken the place of its older versions (`manager.configrollout`)."""
+
+
+class Secret(Payload, frozen=True, kw_only=True):
+    """Its data leaves the managers only for nodes with tasks that use the secret."""
+
+
+class Config(Payload, frozen=True, kw_only=True):
+    """Its data is shown to users."""
+
+
+TYPES: Final[dict[Kind, type[Secret] | type[Config]]] = {"secret": Secret, "config": Config}

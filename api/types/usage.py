@@ -1,0 +1,45 @@
+"""The use of a node's host: its processors, memory and disk; and of single tasks on it."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from api.types.base import Record
+
+TIGHT_SHARE: Final = 0.1
+TIGHT_BYTES: Final = 5 * 2**30
+"""A disk with less room than both is nearly full."""
+
+
+class NodeUse(Record, frozen=True, kw_only=True):
+    """The use of the whole host, by any program. Told with heartbeats, and kept in the leader's memory alone."""
+
+    cpu: int = 0
+    """Thousandths of all processors, since the last heartbeat."""
+    memory_bytes: int = 0
+    """Memory unavailable to further programs."""
+    disk_bytes: int = 0
+    """Of the file system with the engine's data; so is the next."""
+    disk_size: int = 0
+
+    @property
+    def tight(self) -> bool:
+        """Whether the disk is nearly full."""
+        free = self.disk_size - self.disk_bytes
+        return free < TIGHT_SHARE * self.disk_size and free < TIGHT_BYTES
+
+
+class TaskUse(Record, frozen=True, kw_only=True):
+    """The use of a task's container. Told with heartbeats for services that ask for it (`manager.autoscaler.decide`)."""
+
+    nano_cpus: int = 0
+    """10^9 is a whole processor, since the last heartbeat."""
+    memory_bytes: int = 0
+    """Without what the kernel would free at once."""
+
+
+class Spent(NamedTuple):
+    """A reading of a container's counters."""
+
+    cpu_ns: int
+    memory_bytes: int

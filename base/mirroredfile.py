@@ -1,0 +1,91 @@
+"""Small files indispensable to a node. Each is kept twice: the second copy serves when the first is lost or damaged.
+
+The second copy is written after the first, with the same mode. A crash in between leaves an older second copy, so the
+first copy counts whenever it is usable.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from base.atomicfile import write_durably
+
+log = logging.getLogger(__name__)
+
+
+class Twice(NamedTuple):
+    """The paths of the two copies."""
+
+    first: Path
+    second: Path
+
+    @classmethod
+    def beside(cls, directory: Path, name: str) -> Twice:
+        """The second copy lies in a directory of its own beside the first copy's directory, which may be lost as a
+        whole."""
+        return cls(directory / name, directory.with_name(f"{directory.name}.copy") / name)
+
+    @property
+    def there(self) -> bool:
+        return self.first.exists() or self.second.exists()
+
+    def contents(self) -> Iterator[bytes]:
+        """The contents of the existing copies, the first copy's first."""
+        for path in self:
+            content = _read(path)
+            if content is not None:
+                yield content
+
+    def write(self, content: bytes, mode: int = 0o600) -> None:
+        """Durable on return."""
+        for path in self:
+            write_durably(path, content, mode)
+
+    def mend(self, content: bytes, mode: int = 0o600, *, keep: bool = True) -> None:
+        """Give both copies the good content. A bad first copy is set aside, unless it is a secret (`keep=False`), which
+        must not lie about. A full disk is no obstacle: a good copy exists."""
+        try:
+            self._mend(content, mode, keep=keep)
+        except OSError as error:
+            log.warning("a file can't be kept twice now file=%s reason=%s", self.first, error)
+
+    def _mend(self, content: bytes, mode: int, *, keep: bool) -> None:
+        before = _read(self.first)
+        if before != content:
+            aside = set_aside(self.first).name if keep and before else "nothing"
+            write_durably(self.first, content, mode)
+            log.warning("a file was lost or damaged and is back from its copy file=%s kept=%s", self.first, aside)
+        if _read(self.second) != content:
+            write_durably(self.second, content, mode)
+
+    def remove(self) -> None:
+        for path in self:
+            path.unlink(missing_ok=True)
+
+
+def set_aside(path: Path, why: str = "damaged") -> Path:
+    """Rename an unusable file, with the reason in its new name; returns the new path."""
+    aside = aside_name(path, why)
+    path.rename(aside)
+    return aside
+
+
+def aside_name(path: Path, why: str) -> Path:
+    """`state.json.damaged-20260102T030405Z`; with a number behind a taken name."""
+    name = f"{path.name}.{why}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+    aside, number = path.with_name(name), 1
+    while aside.exists():
+        number += 1
+        aside = path.with_name(f"{name}.{number}")
+    return aside
+
+
+def _read(path: Path) -> bytes | None:
+    try:
+        return path.read_bytes()
+    except (FileNotFoundError, NotADirectoryError):
+        return None

@@ -1,0 +1,142 @@
+"""`shoald doctor`: examines this host and its swarm, and names faults with their cures. Changes nothing."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, Unavailable
+from api.types.system import StalledPath, SwarmInfo, SystemInfo
+from daemon.commands.doctor import firewall, host, hostfacts, kernel, paths, recovery, swarm, swarmfacts
+from daemon.commands.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
+from daemon.commands.doctor.hostfacts import PortWanted
+from daemon.config import settings as daemon_config
+from daemon.config.settings import DEFAULT_CONFIG_FILE, Config
+from daemon.hosts import DEFAULT_HOST, split_host
+from daemon.swarm.addresses import SWARM_PORT
+from daemon.swarm.state import read_state
+from worker.engine.networks.kernel import xfrm
+from worker.engine.networks.overlay import vxlan
+
+
+def main(words: Sequence[str]) -> str:
+    """Returns a line for each check. Ends the process with status 1 after a fault.
+
+    Raises InvalidArgument for users without the rights for the checks.
+    """
+    parser = argparse.ArgumentParser(
+        prog="shoald doctor", description="Say what is wrong with this host and its swarm. Nothing is changed."
+    )
+    parser.add_argument("-H", "--host", default="", help="unix socket of the daemon (default: as configured)")
+    parser.add_argument("--config-file", default="", help=f"the daemon's (default {DEFAULT_CONFIG_FILE})")
+    parser.add_argument("--data-root", default="", help="the daemon's, if it was given as a flag")
+    parser.add_argument("--json", action="store_true", help="answer in JSON")
+    given = parser.parse_args(list(words))
+    if os.geteuid():
+        raise InvalidArgument("needs to be run as root, to see ports, firewalls and certificates")
+    config, findings = _configured(given.config_file, given.data_root)
+    findings += asyncio.run(examine(config, given.host))
+    text = as_json(findings) if given.json else as_text(findings)
+    if wrong(findings):
+        sys.stdout.write(f"{text}\n")
+        raise SystemExit(1)
+    return text
+
+
+def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
+    """The readable settings of the daemon, and the faults in the others."""
+    flags = [f"--config-file={file}"] if file else []
+    flags += [f"--data-root={data_root}"] if data_root else []
+    try:
+        return daemon_config.load(flags), []
+    except InvalidArgument as error:
+        config = Config(data_root=Path(data_root)) if data_root else Config()
+        cure = "put it right: shoald --validate tells whether it is"
+        why = error.message.replace("\n", "; ")
+        return config, [fault("settings", f"shoald can't start with them: {why}", cure)]
+
+
+async def examine(config: Config, host_given: str) -> list[Finding]:
+    """All findings. `host_given`: the daemon's socket, if the user named it. Raises InvalidArgument for any other kind
+    of socket."""
+    path = _socket(config, host_given)
+    asked = swarmfacts.Asked(path)
+    findings: list[Finding] = []
+    about: SystemInfo | None = None
+    try:
+        about = await swarmfacts.info(asked)
+    except Unavailable as error:
+        process = hostfacts.lock_holder(config.data_root)
+        findings.append(_silent(path, error.message, process, wanted=bool(host_given)))
+    else:
+        findings.append(ok("daemon", f"shoald {about.server_version} answers at {path}"))
+        config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
+        process = hostfacts.lock_holder(config.data_root)
+    in_swarm = about is not None and about.swarm.local_node_state != "inactive"
+    encrypted = in_swarm and await swarmfacts.encrypted(asked)
+    ports = _ports(config, about, encrypted=encrypted)
+    async with asyncio.TaskGroup() as group:
+        looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
+        asking = group.create_task(swarmfacts.read(asked, about)) if about is not None else None
+    lost = await swarmfacts.losses(asked) if about is not None else None
+    stalled = await _stalled_paths(asked) if about is not None else []
+    in_kernel = hostfacts.read_kernel()
+    gates = await asyncio.to_thread(hostfacts.read_gates, in_kernel)
+    reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
+    return [
+        *findings,
+        *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
+        *(recovery.judge(lost) if lost is not None else ()),
+        *paths.judge(stalled),
+        *host.judge(looking.result(), running=about is not None),
+        *firewall.judge(gates, running=about is not None, wanted=reached),
+        *(swarm.judge(asking.result()) if asking is not None else ()),
+    ]
+
+
+async def _stalled_paths(asked: swarmfacts.Asked) -> list[StalledPath]:
+    with suppress(Unavailable):  # a daemon before 0.2.0
+        return await asked.get("/debug/stalled-paths", list[StalledPath])
+    return []
+
+
+def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:
+    """A swarm's ports on this host, with a mark for ports needed now."""
+    listen, data_path, part = SWARM_PORT, vxlan.PORT, about.swarm if about is not None else SwarmInfo()
+    with suppress(OSError, ValueError):  # for root's eyes only, or damaged: the daemon says so
+        if (state := read_state(config.data_root / "swarm")) is not None:
+            listen = int(state.listen_addr.rpartition(":")[2])
+    if part.cluster is not None:
+        data_path = part.cluster.data_path_port or vxlan.PORT
+    return [
+        PortWanted(listen, "tcp", needed=part.control_available),
+        PortWanted(data_path, "udp", needed=part.local_node_state != "inactive"),
+        PortWanted(xfrm.PORT, "udp", needed=encrypted),
+    ]
+
+
+def _socket(config: Config, given: str) -> str:
+    hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
+    path = next((place for kind, place, _ in hosts if kind == "unix"), "")
+    if not path:
+        raise InvalidArgument(f"{given}: only a unix socket can be asked")
+    return path
+
+
+def _silent(path: str, why: str, process: int, *, wanted: bool) -> Finding:
+    """Nobody answers at the daemon's socket."""
+    if process:
+        return fault(
+            "daemon",
+            f"shoald runs (process {process}), and does not answer at {path}: {why}",
+            f"-H names another socket; if it hangs: kill -USR1 {process}, and its log names the file that says why",
+        )
+    level = fault if wanted else warning
+    return level("daemon", f"no shoald answers at {path}: {why}", "systemctl start shoald, or shoald install")

@@ -1,0 +1,122 @@
+"""Foreign firewall rules that keep packets from containers, or other nodes from this node. Pure.
+
+`worker.engine.networks.passage` knows the chains in which the daemon makes a way for containers by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from daemon.commands.doctor.findings import Finding, fault, ok, warning
+from worker.engine.networks.firewall.foreignrules import OWN, PLACES, Chain, Place
+
+OURS = "shoal_"
+"""Prefix of the daemon's own tables."""
+LINKS = ('"shoal', '"br-')
+"""Bridges of containers, by their names in rules."""
+
+
+class Gate(msgspec.Struct, frozen=True):
+    """A chain in the way of all packets of a kind."""
+
+    place: Place
+    hook: str
+    """`forward` or `input`."""
+    chain: Chain
+    named: frozenset[int] | None = None
+    """Ports named in rules of its table; None: some rules can't be read."""
+
+
+def gates(listing: str) -> list[tuple[Place, str]]:
+    """Foreign chains with their hooks, from the JSON of `list chains`."""
+    chains = [each["chain"] for each in msgspec.json.decode(listing)["nftables"] if "chain" in each]
+    return [
+        (Place(chain["family"], chain["table"], chain["name"]), chain["hook"])
+        for chain in chains
+        if chain.get("hook") in ("forward", "input")
+        and chain.get("type") == "filter"
+        and chain["family"] in ("ip", "inet")
+        and not chain["table"].startswith(OURS)
+    ]
+
+
+def ports_named(listing: str) -> frozenset[int] | None:
+    """From the JSON of `list table`. None for a table with rules of the older iptables' modules, unreadable here."""
+    found: set[int] = set()
+    for each in msgspec.json.decode(listing)["nftables"]:
+        for part in each.get("rule", {}).get("expr", ()):
+            if "xt" in part and part["xt"].get("type") == "match":
+                return None
+            match = part.get("match", {})
+            if _field(match.get("left")) == "dport":
+                found.update(_numbers(match.get("right")))
+        if "set" in each:
+            found.update(_numbers(each["set"].get("elem")))
+    return frozenset(found)
+
+
+def _field(left: Any) -> str:
+    return str(left.get("payload", {}).get("field", "")) if isinstance(left, dict) else ""
+
+
+def _numbers(value: Any) -> Iterator[int]:
+    """Of a port, a set or a range."""
+    if isinstance(value, int):
+        yield value
+    elif isinstance(value, list):
+        for each in value:
+            yield from _numbers(each)
+    elif isinstance(value, dict) and isinstance(span := value.get("range"), list):
+        first, last = span
+        if isinstance(first, int) and isinstance(last, int):
+            yield from range(first, last + 1)
+    elif isinstance(value, dict):
+        yield from _numbers(value.get("set") or value.get("elem"))
+
+
+def judge(found: Sequence[Gate], *, running: bool, wanted: Collection[str]) -> Iterator[Finding]:
+    """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`."""
+    told: list[Finding] = []
+    for gate in found:
+        told += _forward(gate, running=running) if gate.hook == "forward" else _input(gate, wanted)
+    yield from told or [ok("firewall", "no rules of others are in the way")]
+
+
+def _forward(gate: Gate, *, running: bool) -> Iterator[Finding]:
+    place, chain = gate.place, gate.chain
+    if not chain.refuses_all():
+        return
+    name = f"{place.address}, chain {place.chain},"
+    if any((place.family, place.table, place.chain) == (each.family, each.table, each.chain) for each in PLACES):
+        if running and not any(called.startswith(OWN) for called in chain.calls()):
+            yield fault(
+                "firewall",
+                f"{name} refuses packets of containers, and shoald could not make a way through it",
+                "shoald's log says why, at 'another program's firewall'",
+            )
+        return
+    if any(link in text for text, _ in chain.rules for link in LINKS):
+        return  # the operator has thought of the port
+    level = warning if any(text.endswith("accept") for text, _ in chain.rules) else fault
+    yield level("firewall", f"{name} refuses packets that are forwarded, those of containers too", _cure(place))
+
+
+def _cure(place: Place) -> str:
+    rule = f"nft insert rule {place.address} {place.chain} iifname"
+    return f"""{rule} '"shoal*"' accept, the same with oifname, and both for "br-*": the bridges of containers"""
+
+
+def _input(gate: Gate, wanted: Collection[str]) -> Iterator[Finding]:
+    if gate.named is None or not gate.chain.refuses_all():
+        return
+    closed = [port for port in wanted if int(port.partition("/")[0]) not in gate.named]
+    if closed:
+        yield warning(
+            "firewall",
+            f"{gate.place.address}, chain {gate.place.chain}, refuses packets to this host, and no rule names "
+            f"{', '.join(closed)}: other nodes may not reach this one",
+            "let these ports in from the other nodes",
+        )

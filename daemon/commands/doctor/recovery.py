@@ -1,0 +1,33 @@
+"""Judges lost records and unknown containers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.server.routers.recovery import Losses, Rebuilt
+from daemon.commands.doctor.findings import Finding, ok, warning
+
+
+def judge(losses: Losses) -> Iterator[Finding]:
+    """No finding for an engine without any loss."""
+    for each in losses.rebuilt:
+        yield from _rebuilt(each)
+    if losses.unknown:
+        running = sum(each.running for each in losses.unknown)
+        yield warning(
+            "records",
+            f"{len(losses.unknown)} containers are in no record ({running} of them run): they were left alone",
+            "shoald recover lists them, and removes those that you name",
+        )
+
+
+def _rebuilt(each: Rebuilt) -> Iterator[Finding]:
+    what = f"{each.file} was {each.reason} at {each.at}, and was rebuilt with {each.found} records"
+    if not each.whole:
+        yield warning(
+            "records",
+            f"{what}; something may be missing, so nothing unknown is removed",
+            "look whether containers, images or volumes are missed; then: shoald recover --remove-all",
+        )
+    elif each.kept:
+        yield ok("records", f"{what}; nothing is missing, and the old file can go: {each.kept}")

@@ -1,0 +1,138 @@
+"""Asks a daemon, and the managers of its swarm, for the facts for `swarm.py`. Takes a few seconds at most, also without
+any answer."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from api.errors import ShoalError, Unavailable
+from api.server.routers.debug import NodeCheck
+from api.server.routers.recovery import Losses
+from api.types.overview import Trouble
+from api.types.swarm_views import NodeView
+from api.types.system import RemoteManager, SystemInfo
+from daemon.commands.doctor.swarm import Reached, SwarmFacts
+from daemon.commands.unixhttp import UnixConnection
+from manager.cluster.logfiles import logs_set_aside
+
+ANSWER_S = 4.0
+"""The managers themselves wait longer for a majority; by then the lack of a majority is clear."""
+CONNECT_S = 2.0
+LAG_S = 1.0
+"""A node with networks outdated for this time is behind."""
+T = TypeVar("T")
+
+
+class Asked:
+    """A daemon by its unix socket."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    async def get(self, path: str, kind: type[T]) -> T:
+        """Raises Unavailable, also with the daemon's refusal."""
+        return await asyncio.to_thread(self._get, path, kind)
+
+    def _get(self, path: str, kind: type[T]) -> T:
+        with closing(UnixConnection(self._path, ANSWER_S)) as connection:
+            try:
+                connection.request("GET", path)
+                answer = connection.getresponse()
+                body = answer.read()
+            except TimeoutError:
+                raise Unavailable(f"no answer in {ANSWER_S:.0f} s") from None
+            except OSError as error:
+                raise Unavailable(error.strerror or str(error)) from None
+        if answer.status != 200:
+            raise Unavailable(_message(body))
+        return msgspec.json.decode(body, type=kind)
+
+
+def _message(body: bytes) -> str:
+    with suppress(msgspec.DecodeError, AttributeError):
+        return str(msgspec.json.decode(body).get("message", ""))
+    return body.decode(errors="replace")
+
+
+async def info(asked: Asked) -> SystemInfo:
+    """Raises Unavailable when no daemon answers."""
+    return await asked.get("/v1.44/info", SystemInfo)
+
+
+async def losses(asked: Asked) -> Losses | None:
+    """The engine's losses; None for a daemon without such an answer."""
+    with suppress(Unavailable):
+        return await asked.get("/debug/losses", Losses)
+    return None
+
+
+async def read(asked: Asked, about: SystemInfo) -> SwarmFacts:
+    """All questions at once: silent hosts take no more time than the slowest."""
+    swarm, root = about.swarm, Path(about.docker_root_dir)
+    async with asyncio.TaskGroup() as group:
+        reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
+        check = group.create_task(_check(asked))
+        asking = group.create_task(_ask_managers(asked)) if swarm.control_available else None
+    nodes, troubles, refused = asking.result() if asking is not None else ([], None, "")
+    return SwarmFacts(
+        swarm=swarm,
+        reached=[each.result() for each in reached],
+        check=check.result(),
+        nodes=nodes,
+        troubles=troubles,
+        refused=refused,
+        logs_set_aside=[str(path) for directory in (root, root / "swarm") for path in logs_set_aside(directory)],
+    )
+
+
+async def encrypted(asked: Asked) -> bool:
+    """Whether this host knows any encrypted network."""
+    with suppress(Unavailable):
+        networks: Sequence[Mapping[str, Any]] = await asked.get("/v1.44/networks", list[dict[str, Any]])
+        return any("encrypted" in (each.get("Options") or {}) for each in networks)
+    return False
+
+
+async def _reach(peer: RemoteManager) -> Reached:
+    host, _, port = peer.addr.rpartition(":")
+    began = time.monotonic()
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+    except (OSError, ValueError) as error:
+        why = f"no answer in {CONNECT_S:.0f} s" if isinstance(error, TimeoutError) else str(error)
+        return Reached(peer.node_id, peer.addr, None, why)
+    took_s = time.monotonic() - began
+    writer.close()
+    with suppress(OSError):
+        await writer.wait_closed()
+    return Reached(peer.node_id, peer.addr, took_s)
+
+
+async def _check(asked: Asked) -> NodeCheck | None:
+    """None from a daemon of an older release."""
+    with suppress(Unavailable):
+        found = await asked.get("/debug/node", NodeCheck)
+        if found.network_lag:
+            await asyncio.sleep(LAG_S)
+            found = await asked.get("/debug/node", NodeCheck)
+        return found
+    return None
+
+
+async def _ask_managers(asked: Asked) -> tuple[list[NodeView], list[Trouble] | None, str]:
+    """Nodes and troubles; or the reason for a missing answer."""
+    try:
+        nodes = await asked.get("/v1.44/nodes", list[NodeView])
+    except ShoalError as error:
+        return [], None, error.message
+    with suppress(Unavailable):
+        return nodes, await asked.get("/swarm/troubles", list[Trouble]), ""
+    return nodes, None, ""  # a daemon of an older release

@@ -1,0 +1,1 @@
+"""The daemon's configuration: flags and daemon.json."""

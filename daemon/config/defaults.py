@@ -1,0 +1,120 @@
+"""The settings for containers: taken out of flags and daemon.json, and read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from api.errors import InvalidArgument
+from api.types.container import Ulimit
+from base.text import size, whole
+from daemon.config.errors import Refusals
+from worker.engine.containers.config.defaults import Defaults
+from worker.engine.containers.config.security import check_security
+from worker.engine.runtime.host import RLIMITS
+
+_OWN_PROFILE = ("", "builtin", "default")
+"""Words for the default seccomp profile."""
+
+
+def take(settings: dict[str, Any], refusals: Refusals) -> Defaults:
+    """Remove the settings for containers from `settings`."""
+    for key, reader in _READERS.items():
+        refusals.read(settings, key, reader)
+    given = {field: settings.pop(key) for key, field in _FIELDS.items() if key in settings}
+    return Defaults(**given, runtimes=frozenset(settings["runtimes"]))
+
+
+def _ulimits(given: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
+    found = tuple(_from_flag(text) for text in given) if isinstance(given, list) else _from_file(given)
+    for limit in found:
+        if limit.name not in RLIMITS:
+            raise InvalidArgument(f"default-ulimits: invalid ulimit type: {limit.name}")
+        if limit.hard != -1 and (limit.soft > limit.hard or limit.soft == -1):
+            raise InvalidArgument(f"default-ulimits: {limit.name}: the soft limit is above the hard one")
+    return found
+
+
+def _from_file(given: dict[str, Any]) -> tuple[Ulimit, ...]:
+    """`{"nofile": {"Name": "nofile", "Soft": 1024, "Hard": 2048}}`."""
+    found = []
+    for name, value in given.items():
+        words = {key.lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
+        if words.get("name", name) != name:
+            raise InvalidArgument(f"default-ulimits: {name}: Name is {words['name']!r}, and must be the same")
+        found.append(Ulimit(name=name, soft=_limit(name, "Soft", words), hard=_limit(name, "Hard", words)))
+    return tuple(found)
+
+
+def _limit(name: str, key: str, words: dict[str, Any]) -> int:
+    """dockerd takes a missing limit for 0, and no container starts then with a higher soft limit."""
+    value = words.get(key.lower())
+    if value is None:
+        raise InvalidArgument(f"default-ulimits: {name}: {key} is missing")
+    if not isinstance(value, int):
+        raise InvalidArgument(f"default-ulimits: {name}: {key} is {value!r}, and must be a whole number without quotes")
+    return value
+
+
+def _from_flag(text: str) -> Ulimit:
+    """`nofile=1024:2048`."""
+    name, _, limits = text.partition("=")
+    soft, _, hard = limits.partition(":")
+    numbers = [-1 if part == "-1" else whole(part) for part in (soft, hard or soft)]
+    if None in numbers:
+        raise InvalidArgument(f"default-ulimit: {text!r} is not name=soft:hard")
+    return Ulimit(name=name, soft=numbers[0] or 0, hard=numbers[1] or 0)
+
+
+def _size(given: str | int) -> int:
+    found = size(str(given))
+    if found is None:
+        raise InvalidArgument(f"default-shm-size: {given!r} is no size, as 64M")
+    return found
+
+
+def _profile(given: Any) -> str:
+    """The matching value of `--security-opt seccomp=`."""
+    path = str(given)
+    if path in _OWN_PROFILE:
+        return ""
+    if path == "unconfined":
+        return path
+    try:
+        profile = Path(path).read_text(encoding="utf-8-sig")
+    except (OSError, ValueError) as error:
+        raise InvalidArgument(f"seccomp-profile: {path}: {error}") from None
+    check_security([f"seccomp={profile}"])
+    return profile
+
+
+def _one_of(key: str, *words: str) -> Callable[[Any], str]:
+    def read(given: Any) -> str:
+        if given not in ("", *words):
+            raise InvalidArgument(f"{key}: {str(given)!r} is neither {words[0]} nor {words[1]}")
+        return str(given)
+
+    return read
+
+
+_READERS: Mapping[str, Callable[[Any], Any]] = {
+    "default-ulimits": _ulimits,
+    "default-shm-size": _size,
+    "default-ipc-mode": _one_of("default-ipc-mode", "private", "shareable"),
+    "default-cgroupns-mode": _one_of("default-cgroupns-mode", "private", "host"),
+    "seccomp-profile": _profile,
+    "cdi-spec-dirs": lambda given: tuple(map(str, given)),
+}
+_FIELDS = {
+    "default-ulimits": "ulimits",
+    "default-shm-size": "shm_size",
+    "default-ipc-mode": "ipc_mode",
+    "default-cgroupns-mode": "cgroupns_mode",
+    "default-runtime": "runtime",
+    "init": "init",
+    "no-new-privileges": "no_new_privileges",
+    "seccomp-profile": "seccomp",
+    "cdi-spec-dirs": "cdi_spec_dirs",
+}
+"""The field of `Defaults` for each setting."""

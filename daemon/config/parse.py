@@ -1,0 +1,192 @@
+"""The values of settings, from flags or daemon.json. Pure. All functions raise InvalidArgument naming the setting."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from api.errors import InvalidArgument
+from api.types import genericresource
+from daemon.config.options import LOG_LEVELS
+from daemon.hosts import split_host
+from worker.engine.runtime.runtimes import OWN_RUNTIMES
+
+
+class AddressPool(msgspec.Struct, frozen=True):
+    base: str
+    size: int
+
+
+def _called(key: str, read: Callable[[str], object], text: Any) -> str:
+    """The text, if `read` can make something of it."""
+    try:
+        if text:
+            read(str(text))
+    except ValueError as error:
+        raise InvalidArgument(f"{key}: {error}") from None
+    return str(text)
+
+
+def number(key: str, value: Any) -> int:
+    try:
+        return int(value)
+    except (TypeError, ValueError):
+        raise InvalidArgument(f"{key}: {value!r} is not a whole number") from None
+
+
+def _at_least_one(key: str, value: Any) -> int:
+    if (found := number(key, value)) < 1:
+        raise InvalidArgument(f"{key}: must be at least 1")
+    return found
+
+
+def _level(text: Any) -> str:
+    text = {"": "info", "trace": "debug", "panic": "fatal"}.get(text, text)
+    if text not in LOG_LEVELS:
+        raise InvalidArgument(f"log-level: {text!r} is not one of {', '.join(LOG_LEVELS)}")
+    return str(text)
+
+
+def _format(text: Any) -> str:
+    if text not in ("", "text", "json"):
+        raise InvalidArgument(f"log-format: {text!r} is neither text nor json")
+    return str(text) or "text"
+
+
+def _path(text: Any) -> Path:
+    return Path(os.path.abspath(text))
+
+
+def _hosts(given: list[Any]) -> tuple[str, ...]:
+    """As for dockerd, an address without a scheme is one for TCP."""
+    found = tuple(host if "://" in host else f"tcp://{host}" for host in map(str, given))
+    for host in found:
+        split_host(host)
+    return found
+
+
+def _listener(text: Any) -> str:
+    if text:
+        split_host(f"tcp://{text}")
+    return str(text)
+
+
+def _labels(given: list[Any]) -> tuple[str, ...]:
+    for label in given:
+        if "=" not in str(label):
+            raise InvalidArgument(f"label: bad attribute format: {label}")
+    return tuple(map(str, given))
+
+
+def _resources(given: list[Any]) -> tuple[str, ...]:
+    found = tuple(map(str, given))
+    genericresource.parse(found)
+    return found
+
+
+def _pools(given: list[Any]) -> tuple[AddressPool, ...]:
+    return tuple(map(_pool, given))
+
+
+def _pool(item: Any) -> AddressPool:
+    if isinstance(item, str):
+        item = dict(part.partition("=")[::2] for part in item.split(","))
+    try:
+        pool = AddressPool(base=str(ipaddress.ip_network(item["base"])), size=int(item["size"]))
+    except (KeyError, TypeError, ValueError) as error:
+        raise InvalidArgument(f"default-address-pools: needs base and size: {error}") from None
+    if pool.size < ipaddress.ip_network(pool.base).prefixlen:
+        raise InvalidArgument(f"default-address-pools: size {pool.size} is larger than its base {pool.base}")
+    return pool
+
+
+def _network_options(given: Any) -> dict[str, dict[str, str]]:
+    """Flags give texts as `bridge=com.docker.network.driver.mtu=1400`, the file an object for each driver."""
+    key, found = "default-network-opts", dict[str, dict[str, str]]()
+    if isinstance(given, list):
+        for text in map(str, given):
+            driver, _, option = text.partition("=")
+            name, _, value = option.partition("=")
+            if not name:
+                raise InvalidArgument(f"{key}: {text!r}: must be driver=option=value")
+            found.setdefault(driver, {})[name] = value
+    else:
+        for driver, options in given.items():
+            if not isinstance(options, dict) or not all(isinstance(each, str) for each in options.values()):
+                raise InvalidArgument(f"{key}: {driver}: must be an object of texts")
+            found[driver] = options
+    if others := sorted(found.keys() - {"bridge", "macvlan"}):
+        raise InvalidArgument(f"{key}: {', '.join(others)}: only bridge and macvlan networks take default options")
+    return found
+
+
+def _gateways(text: Any) -> tuple[str, ...]:
+    key, found = "host-gateway-ip", tuple(filter(None, str(text).split(",")))
+    for address in found:
+        _called(key, ipaddress.ip_address, address)
+    if len(found) > len({":" in address for address in found}):
+        raise InvalidArgument(f"{key}: one IPv4 and one IPv6 address at most")
+    return found
+
+
+def _log_options(given: dict[str, str] | list[str]) -> dict[str, str]:
+    return dict(item.partition("=")[::2] for item in given) if isinstance(given, list) else given
+
+
+READERS: Mapping[str, Callable[[Any], Any]] = {
+    **dict.fromkeys(("data-root", "exec-root", "pidfile", "swarm-root-ca", "tlscacert", "tlscert", "tlskey"), _path),
+    **{
+        key: partial(_at_least_one, key)
+        for key in ("max-concurrent-downloads", "max-concurrent-uploads", "max-download-attempts")
+    },
+    **{
+        key: partial(_called, key, read)
+        for key, read in (
+            ("bip", ipaddress.ip_interface),
+            ("bip6", ipaddress.IPv6Interface),
+            ("fixed-cidr", ipaddress.IPv4Network),
+            ("fixed-cidr-v6", ipaddress.IPv6Network),
+            ("default-gateway", ipaddress.IPv4Address),
+            ("default-gateway-v6", ipaddress.IPv6Address),
+            ("ip", ipaddress.ip_address),
+        )
+    },
+    "default-address-pools": _pools,
+    "default-network-opts": _network_options,
+    "host-gateway-ip": _gateways,
+    "hosts": _hosts,
+    "labels": _labels,
+    "log-format": _format,
+    "log-level": _level,
+    "log-opts": _log_options,
+    "metrics-addr": _listener,
+    "node-generic-resources": _resources,
+    "ui": _listener,
+}
+"""By the key of the setting. Settings without a reader are kept as they are."""
+
+
+_RUNC_SHIM = "io.containerd.runc.v2"
+"""The runtime type of containerd that starts the OCI runtime in its option BinaryName."""
+
+
+def runtime_command(name: str, value: Any) -> tuple[str, ...]:
+    if not re.fullmatch(r"[a-zA-Z0-9][\w.-]{0,31}", name, re.ASCII) or name in OWN_RUNTIMES:
+        raise InvalidArgument(f"runtimes: {name!r} can't be a runtime's name")
+    if isinstance(value, dict) and value.get("runtimeType") == _RUNC_SHIM and isinstance(value.get("options"), dict):
+        value = {"path": value["options"].get("BinaryName")}
+    if not isinstance(value, dict) or not isinstance(value.get("path"), str) or not value["path"]:
+        raise InvalidArgument(
+            f"runtimes: {name}: needs a path; other runtimes of containerd (runtimeType) can't be had"
+        )
+    arguments = value.get("runtimeArgs") or []
+    if not isinstance(arguments, list):
+        raise InvalidArgument(f"runtimes: {name}: runtimeArgs must be a list")
+    return value["path"], *map(str, arguments)

@@ -1,0 +1,226 @@
+"""The daemon's settings: flags and daemon.json, merged once, checked, then frozen.
+
+A value may come from a flag or from the file, not from both (as with dockerd). Unknown keys and flags are errors.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from daemon import version
+from daemon.config import configfile, defaults
+from daemon.config.errors import Refusals
+from daemon.config.options import ALL, FOREIGN, Foreign, Option
+from daemon.config.parse import READERS, AddressPool, number, runtime_command
+from daemon.hosts import DEFAULT_HOST
+from worker.engine.containers.config.defaults import Defaults
+from worker.engine.idmap import SAME, IdMap
+from worker.engine.networks.firewall.rules import ANY
+
+DEFAULT_CONFIG_FILE = Path("/etc/shoal/daemon.json")
+RELOADED = (
+    "log_level",
+    "labels",
+    "node_generic_resources",
+    "registry_mirrors",
+    "insecure_registries",
+    "shutdown_timeout",
+)
+"""Fields of `Config` read anew by SIGHUP; all others are read once, at start."""
+CERTIFICATES = Path.home() / ".docker"
+"""dockerd's place, too."""
+
+
+class Config(msgspec.Struct, frozen=True):
+    """The daemon's settings; see OPTIONS for their meaning."""
+
+    hosts: tuple[str, ...] = (DEFAULT_HOST,)
+    data_root: Path = Path("/var/lib/shoal")
+    exec_root: Path = Path("/run/shoal")
+    tls: bool = False
+    tlsverify: bool = False
+    open_by_choice: bool = False
+    """`tls` or `tlsverify` is turned off in so many words: TCP sockets shall ask clients for no certificate."""
+    tlscacert: Path = CERTIFICATES / "ca.pem"
+    tlscert: Path = CERTIFICATES / "cert.pem"
+    tlskey: Path = CERTIFICATES / "key.pem"
+    pidfile: Path | None = None
+    group: str = ""
+    log_level: str = "info"
+    log_format: str = "text"
+    labels: tuple[str, ...] = ()
+    node_generic_resources: tuple[str, ...] = ()
+    allow_service_options: bool = False
+    bridge: str = ""
+    remove_bridge: bool = False
+    bip: str = ""
+    bip6: str = ""
+    fixed_cidr: str = ""
+    ipv6: bool = False
+    fixed_cidr_v6: str = ""
+    default_gateway: str = ""
+    default_gateway_v6: str = ""
+    icc: bool = True
+    ip_masq: bool = True
+    ip_forward_no_drop: bool = False
+    ip: str = ANY
+    userland_proxy: bool = True
+    host_gateway_ip: tuple[str, ...] = ()
+    mtu: int = 1500
+    dns: tuple[str, ...] = ()
+    dns_opts: tuple[str, ...] = ()
+    dns_search: tuple[str, ...] = ()
+    default_address_pools: tuple[AddressPool, ...] = ()
+    default_network_opts: dict[str, dict[str, str]] = msgspec.field(default_factory=dict)
+    """Options by driver."""
+    registry_mirrors: tuple[str, ...] = ()
+    insecure_registries: tuple[str, ...] = ()
+    max_concurrent_downloads: int = 3
+    max_concurrent_uploads: int = 5
+    max_download_attempts: int = 5
+    http_proxy: str = ""
+    https_proxy: str = ""
+    no_proxy: str = ""
+    shutdown_timeout: int = 15
+    log_driver: str = "json-file"
+    log_opts: dict[str, str] = msgspec.field(default_factory=dict)
+    runtime: str = "crun"
+    runtimes: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
+    """Commands of the runtimes with a name for containers."""
+    cgroup_parent: str = "shoal"
+    userns_remap: str = ""
+    ids: IdMap = SAME
+    """The ids behind `userns_remap` on this host (daemon/userns.py)."""
+    containers: Defaults = msgspec.field(default_factory=Defaults)
+    """Defaults for containers."""
+    authorization_plugins: tuple[str, ...] = ()
+    metrics_addr: str = ""
+    metrics_containers: bool = False
+    ui: str = ""
+    ui_read_only: bool = False
+    api_cors_header: str = ""
+    swarm_default_advertise_addr: str = ""
+    swarm_root_ca: Path | None = None
+    without_effect: tuple[str, ...] = ()
+    """Settings of dockerd without an effect here, each with the reason."""
+
+
+def load(argv: Sequence[str]) -> Config:
+    """Read flags and the configuration file.
+
+    Raises:
+        InvalidArgument: a line for each wrong flag or key.
+        SystemExit: for --help, --version and unknown flags.
+    """
+    parser = _parser()
+    given = {key: value for key, value in vars(parser.parse_args(argv)).items() if value is not None}
+    given.pop("validate", None)
+    path = Path(given.pop("config_file", None) or DEFAULT_CONFIG_FILE)
+    refusals = Refusals()
+    settings = configfile.read(path, required=path != DEFAULT_CONFIG_FILE, refusals=refusals)
+    flags = {key.replace("_", "-"): value for key, value in given.items()}
+    with refusals.gathered():
+        if both := sorted(set(settings) & set(flags)):
+            raise InvalidArgument(f"given both as a flag and in {path}: {', '.join(both)}")
+    config = _read({**settings, **flags}, refusals)
+    refusals.raise_all()
+    return config
+
+
+def only_validate(argv: Sequence[str]) -> bool:
+    return bool(_parser().parse_args(argv).validate)
+
+
+def reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
+    """After SIGHUP: the new settings, and the names of changed settings that wait for a restart."""
+    changed = replace(present, **{name: getattr(read, name) for name in RELOADED})
+    waiting = [name for name in Config.__struct_fields__ if getattr(changed, name) != getattr(read, name)]
+    return changed, waiting
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
+    parser.add_argument("-v", "--version", action="version", version=version.banner())
+    parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
+    parser.add_argument("--validate", action="store_const", const=True, help="check the configuration, and end")
+    for option in ALL:
+        _add(parser, option)
+    return parser
+
+
+def _add(parser: argparse.ArgumentParser, option: Option | Foreign) -> None:
+    told = option.help if isinstance(option, Option) else argparse.SUPPRESS
+    name = option.key.replace("-", "_")
+    if option.kind == "switch":
+        parser.add_argument(*option.flags, dest=name, nargs="?", const=True, type=_truth, metavar="BOOL", help=told)
+    else:
+        action = "store" if option.kind in ("text", "number") else "append"
+        parser.add_argument(*option.flags, dest=name, action=action, help=told)
+
+
+def _truth(text: str) -> bool:
+    """Go's words, since `--icc=false` is written so for dockerd."""
+    words = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+    if text.lower() not in words:
+        raise argparse.ArgumentTypeError(f"{text!r} is neither true nor false")
+    return words[text.lower()]
+
+
+def _read(settings: dict[str, Any], refusals: Refusals) -> Config:
+    """The configuration from all accepted settings."""
+    for option in ALL:
+        if option.kind == "number":
+            refusals.read(settings, option.key, partial(number, option.key))
+    idle = []
+    for foreign in FOREIGN:
+        if foreign.key in settings:
+            with refusals.gathered():
+                foreign.check(settings.pop(foreign.key))
+                idle.append(f"{foreign.key}: {foreign.why}")
+    if settings.pop("debug", False):
+        settings["log-level"] = "debug"
+    for key, reader in READERS.items():
+        refusals.read(settings, key, reader)
+    _read_runtimes(settings, refusals)
+    containers = defaults.take(settings, refusals)
+    values: dict[str, Any] = {key.replace("-", "_"): value for key, value in settings.items()}
+    for key, value in values.items():
+        if isinstance(value, list):
+            values[key] = tuple(str(item) for item in value)
+    values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
+    return Config(**values, containers=containers, without_effect=tuple(idle))
+
+
+def _read_runtimes(settings: dict[str, Any], refusals: Refusals) -> None:
+    """The runtime of --runtime, or the default runtime by its name, serves containers without a runtime of their
+    own."""
+    given = settings.pop("runtimes", {})
+    if isinstance(given, list):  # flags
+        given = {name: {"path": path} for name, _, path in (item.partition("=") for item in given)}
+    known: dict[str, tuple[str, ...]] = {}
+    for name, value in given.items():
+        if name in ("crun", "runc") and value == {"path": name}:
+            continue  # what these names mean without a setting
+        with refusals.gathered():
+            known[name] = runtime_command(name, value)
+    settings["runtimes"] = known
+    name = settings.get("default-runtime")
+    if name is None:
+        return
+    with refusals.gathered():
+        if "runtime" in settings:
+            raise InvalidArgument("default-runtime: given together with runtime, which says the same")
+        if name not in (*given, "runc", "crun"):
+            raise InvalidArgument(f"default-runtime: {name!r} is not among the runtimes")
+        program, *arguments = known.get(name, (name,))
+        if arguments:
+            raise InvalidArgument(f"runtimes: {name}: the default runtime can have no runtimeArgs")
+        settings["runtime"] = program

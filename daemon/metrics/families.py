@@ -1,0 +1,31 @@
+"""Counters of the daemon's parts, in the words of Prometheus' library. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import accumulate
+
+from prometheus_client.core import HistogramMetricFamily
+from prometheus_client.utils import floatToGoString
+
+from base.histogram import Durations
+
+
+def histogram(name: str, help_: str, durations: Durations) -> HistogramMetricFamily:
+    """For a single kind of work."""
+    found = HistogramMetricFamily(name, help_)
+    found.add_metric([], _buckets(durations), durations.total_s)
+    return found
+
+
+def histograms(name: str, help_: str, label: str, each: Mapping[str, Durations]) -> HistogramMetricFamily:
+    """Of several, by the label's value."""
+    found = HistogramMetricFamily(name, help_, labels=[label])
+    for value, durations in each.items():
+        found.add_metric([value], _buckets(durations), durations.total_s)
+    return found
+
+
+def _buckets(durations: Durations) -> list[tuple[str, float]]:
+    bounds = [*map(floatToGoString, durations.bounds_s), "+Inf"]
+    return list(zip(bounds, accumulate(durations.counts), strict=True))

@@ -1,0 +1,40 @@
+"""The metrics' server as a process without rights: it serves `GET /metrics`, and the daemon makes the text."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+
+from aiohttp import web
+
+from api.errors import Unavailable
+from api.server.app import App
+from api.server.http import Route
+from api.server.process import serve
+from base.ipc.channel import Line
+from base.ipc.socketpairs import dial
+
+TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+
+def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
+    """See `base/unprivileged_main.py`. `given` has the `names` of this machine."""
+
+    async def run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
+        async def answer(request: web.Request) -> web.StreamResponse:
+            del request
+            try:
+                line = await Line.over(await dial(daemon))
+                try:
+                    text = await line.receive(bytes)
+                finally:
+                    line.close()
+            except OSError as error:
+                raise Unavailable(f"the daemon does not answer: {error}") from None
+            return web.Response(body=text, headers={"Content-Type": TYPE})
+
+        app = App([Route("GET", "/metrics", answer)], server_name="Shoal", names=given["names"])
+        await serve(app, daemon, listening)
+
+    return run

@@ -1,0 +1,148 @@
+"""What a manager knows of its swarm, as figures for Prometheus. Loads nothing of managers on a host without one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from api.errors import ShoalError
+from api.types.objects import Node, Service, SwarmNetwork, TaskState
+from daemon.metrics.families import histogram
+from daemon.swarm.swarm import Swarm
+
+if TYPE_CHECKING:
+    from manager.dispatcher.dispatcher import Dispatcher
+    from manager.manager import Manager
+    from raft.status import Status
+
+
+def swarm_figures(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
+    """By the names that swarmkit has. `network_lag`: see `Overlays.lag`."""
+    info = swarm.info()
+    about = GaugeMetricFamily("swarm_node_info", "Information related to the swarm", labels=["swarm_id", "node_id"])
+    if info.node_id:
+        about.add_metric([info.cluster.id if info.cluster is not None else "", info.node_id], 1)
+    yield about
+    yield GaugeMetricFamily(
+        "swarm_node_manager", "Whether this node is a manager or not", value=int(info.control_available)
+    )
+    yield GaugeMetricFamily(
+        "shoal_network_index_lag",
+        "How many entries of the managers' log this node's networks are behind what it was told",
+        value=network_lag,
+    )
+    if (clock := swarm.clock()) is not None:
+        yield GaugeMetricFamily(
+            "shoal_clock_ahead_seconds", "By how much this host's clock is ahead of the leader's", value=clock.ahead_s
+        )
+        yield GaugeMetricFamily(
+            "shoal_manager_round_trip_seconds",
+            "What the last heartbeat took to the leader and back",
+            value=clock.round_trip_s,
+        )
+    try:
+        manager = swarm.manager()
+        raft = manager.raft.status()
+    except ShoalError:
+        return  # a worker, or one that is on its way back
+    yield GaugeMetricFamily(
+        "swarm_manager_leader", "Indicates if this manager node is a leader", value=int(raft.is_leader)
+    )
+    yield from _raft(manager, raft)
+    yield from _dispatcher(manager.dispatcher)
+    yield from _uses(manager)
+    if raft.is_leader:  # an alert for each trouble, and not for each manager
+        yield _troubles(manager)
+    yield GaugeMetricFamily(
+        "shoal_store_index",
+        "The index of the log up to which this manager's store stands",
+        value=manager.store.view().index,
+    )
+    yield from _objects(manager)
+
+
+def _raft(manager: Manager, raft: Status) -> Iterator[Metric]:
+    figures = manager.raft.figures
+    for name, help_, value in (
+        ("term", "The present term of Raft", raft.term),
+        ("commit_index", "The last entry of the log that a majority has", raft.commit),
+        ("applied_index", "The last entry of the log that this manager has applied", raft.applied),
+    ):
+        yield GaugeMetricFamily(f"shoal_raft_{name}", help_, value=value)
+    yield CounterMetricFamily("shoal_raft_proposals", "Entries that this manager proposed", value=figures.proposals)
+    yield CounterMetricFamily(
+        "shoal_raft_leader_changes", "How often another manager was found to lead", value=figures.leaders
+    )
+    yield histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", figures.commits)
+    yield histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", figures.snapshots)
+
+
+def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
+    yield GaugeMetricFamily(
+        "shoal_dispatcher_sessions", "Nodes that this manager gives their tasks", value=dispatcher.sessions()
+    )
+    yield CounterMetricFamily(
+        "shoal_dispatcher_assignments", "Messages that told a node of its tasks", value=dispatcher.figures.assignments
+    )
+    yield histogram(
+        "swarm_dispatcher_scheduling_delay_seconds",
+        "Scheduling delay is the time a task takes to go from NEW to RUNNING state",
+        dispatcher.figures.delays,
+    )
+
+
+def _uses(manager: Manager) -> Iterator[Metric]:
+    """Of all nodes, on the leader alone: the others are not told."""
+    labels = ["node_id", "node"]
+    cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "What of a node's processors is used, from 0 to 1", labels=labels)
+    memory = GaugeMetricFamily("shoal_node_memory_used_bytes", "Memory that a node's programs use", labels=labels)
+    disk = GaugeMetricFamily("shoal_node_disk_used_bytes", "What of the disk with its data a node uses", labels=labels)
+    size = GaugeMetricFamily("shoal_node_disk_size_bytes", "The size of that disk", labels=labels)
+    view = manager.store.view()
+    for node_id, use in manager.dispatcher.uses().items():
+        node = view.get(Node, node_id)
+        if node is not None and node.description is not None:
+            names = [node_id, node.description.hostname]
+            cpu.add_metric(names, use.cpu / 1000)
+            memory.add_metric(names, use.memory_bytes)
+            disk.add_metric(names, use.disk_bytes)
+            size.add_metric(names, use.disk_size)
+    yield from (cpu, memory, disk, size)
+
+
+def _troubles(manager: Manager) -> Metric:
+    found = GaugeMetricFamily(
+        "shoal_trouble", "How many things are wrong, by what they are about", labels=["about", "kind", "name"]
+    )
+    for labels, count in Counter((each.about, each.kind, each.name) for each in manager.troubles()).items():
+        found.add_metric(labels, count)
+    return found
+
+
+def _objects(manager: Manager) -> Iterator[Metric]:
+    view = manager.store.view()
+    nodes = GaugeMetricFamily("swarm_manager_nodes", "The number of nodes", labels=["state"])
+    present = Counter(node.status.state.value for node in view.all(Node))
+    for state in ("ready", "down", "unknown", "disconnected"):
+        nodes.add_metric([state], present[state])
+    yield nodes
+    tasks = GaugeMetricFamily(
+        "swarm_manager_tasks_total", "The number of tasks in the cluster object store", labels=["state"]
+    )
+    for task_state in TaskState:
+        tasks.add_metric([task_state.label], len(view.tasks_in_state(task_state)))
+    yield tasks
+    pending = view.tasks_in_state(TaskState.PENDING)
+    waiting = sum(task.desired_state <= TaskState.RUNNING and bool(task.status.err) for task in pending)
+    yield GaugeMetricFamily("shoal_tasks_without_a_node", "Tasks that no node takes now", value=waiting)
+    for name, count in (
+        ("services", len(view.all(Service))),
+        ("networks", len(view.all(SwarmNetwork))),
+        ("secrets", len(view.payloads("secret"))),
+        ("configs", len(view.payloads("config"))),
+    ):
+        help_ = f"The number of {name} in the cluster object store"
+        yield GaugeMetricFamily(f"swarm_manager_{name}_total", help_, value=count)

@@ -1,0 +1,53 @@
+"""Lost records and unknown containers of this host, for `shoald recover` and `shoald doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from api.server.routers.recovery import Losses, Rebuilt, Unknown
+from daemon.engine import Engine
+from worker.engine.database.mirror import Copies
+from worker.engine.database.recovery import last_recovery
+
+HOMES = ("", "plugins", "swarm")
+"""Directories of the data root with records."""
+
+
+class Lost:
+    """Satisfies `api.server.routers.recovery.RecoveryBackend`."""
+
+    def __init__(self, data_root: Path, engine: Engine) -> None:
+        self._data_root = data_root
+        self._engine = engine
+
+    async def losses(self) -> Losses:
+        rebuilt = await asyncio.to_thread(lambda: list(_rebuilt(self._data_root)))
+        found = await self._engine.containers.unknown.list()
+        unknown = [Unknown(id=each.id, path=str(each.path), running=each.running, bytes=each.bytes) for each in found]
+        return Losses(rebuilt=rebuilt, unknown=unknown)
+
+    async def remove_unknown(self, ids: Sequence[str], *, everything: bool) -> Losses:
+        unknown = self._engine.containers.unknown
+        chosen = sorted(unknown.ids) if everything else unknown.select(ids)
+        before = await self.losses()
+        for each in chosen:
+            await unknown.remove(each)
+        if everything:
+            await self._engine.settle()
+        return before
+
+
+def _rebuilt(data_root: Path) -> Iterator[Rebuilt]:
+    for home in HOMES:
+        recovery = last_recovery(Copies(data_root / home / "records"))
+        if recovery is not None:
+            yield Rebuilt(
+                file=recovery.file,
+                at=recovery.at,
+                reason=recovery.reason,
+                kept=recovery.kept if Path(recovery.kept).is_file() else "",
+                found=sum(recovery.found.values()),
+                whole=recovery.whole,
+            )

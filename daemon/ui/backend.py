@@ -1,0 +1,205 @@
+"""The desk behind the page: keeps the sessions, and carries out what the page's server asks for browsers.
+
+The server reads what strangers send, so the desk trusts it with nothing: each request needs the secret of a session,
+and can do only what the page can. The desk is a client of the daemon's API.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import shlex
+import socket
+import time
+from collections.abc import Coroutine
+from typing import Any
+
+import aiohttp
+import msgspec
+
+from api.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable
+from api.server.errormap import status_of
+from api.wire import versions
+from base.ipc.channel import Line
+from base.ipc.socketpairs import Answering
+from base.supervise import alongside
+from daemon.ui import wire
+from daemon.ui.allowed import is_allowed
+from daemon.ui.daemonapi import DaemonApi, pieces
+from daemon.ui.feed import feed
+from daemon.ui.sessions import Session, Sessions
+from daemon.ui.stacks import StackFile, Stacks
+from daemon.ui.terminal import shell
+from daemon.ui.wire import Asked, Head
+
+log = logging.getLogger(__name__)
+
+NO_SESSION = "You need a link with a key to see this page: `shoald open` prints one."
+CONNECTIONS_MAX = 2000
+ASK_S = 30.0
+"""Time for a request to arrive from the page's server, which has it whole."""
+STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_-]*")
+"""The name of a stack."""
+QUERY = re.compile("[!-~]*")
+
+
+class Desk:
+    """Of one page."""
+
+    def __init__(self, path: str, *, read_only: bool, cli_user: int | None = None) -> None:
+        """
+        Args:
+            path: the unix socket of the daemon that is shown.
+            cli_user: see `stackcli.stack`.
+        """
+        self.sessions = Sessions(time.monotonic)
+        self._api = DaemonApi(path)
+        self._stacks = Stacks(path, self._api, cli_user)
+        self._read_only = read_only
+        self.answering = Answering("page", self._serve, CONNECTIONS_MAX)
+
+    async def dial(self) -> socket.socket:
+        """A connection for a server in the same process."""
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
+        for each in (ours, theirs):
+            each.setblocking(False)
+        self.answering.take(theirs)
+        return ours
+
+    async def close(self) -> None:
+        await self.answering.close()
+        await self._stacks.close()
+        await self._api.close()
+
+    async def _serve(self, connection: socket.socket) -> None:
+        line = await Line.over(connection)
+        try:
+            async with asyncio.timeout(ASK_S):
+                asked = await line.receive(Asked)
+            try:
+                await self._answer(asked, line)
+            except ShoalError as error:
+                await line.send(Head(status=status_of(error, versions.NEWEST), error=error.message))
+        except (ConnectionError, TimeoutError) as error:
+            log.debug("connection of the page's server ended error=%r", error)
+        finally:
+            line.close()
+
+    async def _answer(self, asked: Asked, line: Line) -> None:
+        """Raises ShoalError if the answer has not begun, ConnectionError."""
+        what = asked.what
+        if isinstance(what, wire.Key):
+            secret = self.sessions.open(what.key, asked.host)
+            log.info("page opened %s", _who(asked, self._find(secret, asked.host)))
+            await _reply(line, secret.encode())
+            return
+        session = self._find(asked.secret, asked.host)
+        if isinstance(what, wire.Call) and not _is_allowed(what):
+            raise Forbidden(f"the page does not use {what.method} /{what.path}")
+        if self._read_only and _changes(what):
+            raise Forbidden("this page is read-only")
+        if isinstance(what, wire.About):
+            await _reply(line, msgspec.json.encode({"ReadOnly": self._read_only}))
+        elif isinstance(what, wire.Feed):
+            await _while_wanted(line, self._feed(line))
+        elif isinstance(what, wire.Call) and _changes(what):
+            await self._change(what, _who(asked, session), line)
+        elif isinstance(what, wire.Call):
+            await _while_wanted(line, self._read(what, line))
+        elif isinstance(what, wire.Terminal):
+            if not is_allowed("GET", f"{what.place}/logs"):
+                raise NotFound(f"no such place: {what.place}")
+            log.info("page terminal %s in=%s", _who(asked, session), what.place)
+            await self._shell(what, line)
+        elif STACK.fullmatch(what.name) is None:  # it becomes a word of a command
+            raise NotFound("page not found")
+        elif isinstance(what, wire.ReadStack):
+            await _reply(line, msgspec.json.encode(await self._stacks.file(what.name)))
+        elif what.verb == "plan":
+            await _while_wanted(line, self._plan(what, line))
+        else:
+            log.info("page stack %s %s=%s", _who(asked, session), what.verb, what.name)
+            if what.verb == "remove":
+                await self._stacks.remove(what.name)
+            else:
+                await self._stacks.deploy(what.name, StackFile(file=what.file))
+            await _reply(line, b"", status=204)
+
+    async def _plan(self, what: wire.ChangeStack, line: Line) -> None:
+        await _reply(line, msgspec.json.encode(await self._stacks.plan(what.name, StackFile(file=what.file))))
+
+    def _find(self, secret: str, host: str) -> Session:
+        """Raises Unauthorized."""
+        session = self.sessions.find(secret, host)
+        if session is None:
+            raise Unauthorized(NO_SESSION)
+        return session
+
+    async def _feed(self, line: Line) -> None:
+        await line.send(Head(kind="application/x-ndjson"))
+        try:
+            await feed(self._api, line.send)
+        except* ConnectionError:
+            pass  # the browser is gone
+
+    async def _read(self, call: wire.Call, line: Line) -> None:
+        async with self._api.request(call.method, call.path, query=call.query) as answer:
+            await line.send(Head(status=answer.status, kind=answer.content_type))
+            await _copy(answer, line)
+
+    async def _change(self, call: wire.Call, who: str, line: Line) -> None:
+        """Carried to its end, also when the browser leaves."""
+        async with self._api.request(call.method, call.path, query=call.query, body=call.body) as answer:
+            log.info("page change %s method=%s path=/%s status=%d", who, call.method, call.path, answer.status)
+            await line.send(Head(status=answer.status, kind=answer.content_type))
+            await _copy(answer, line)
+
+    async def _shell(self, terminal: wire.Terminal, line: Line) -> None:
+        await line.send(Head())
+        try:
+            await shell(self._api, terminal.place, line, terminal.size)
+        except ShoalError as error:
+            await line.send(error.message)
+        await line.send(b"")
+
+
+async def _reply(line: Line, body: bytes, status: int = 200) -> None:
+    await line.send(Head(status=status))
+    if body:
+        await line.send(body)
+    await line.send(b"")
+
+
+async def _copy(answer: aiohttp.ClientResponse, line: Line) -> None:
+    """A daemon that ends meanwhile leaves the body without its end."""
+    try:
+        async for piece in pieces(answer):
+            await line.send(piece)
+    except Unavailable as error:
+        raise ConnectionResetError(error.message) from None
+    await line.send(b"")
+
+
+async def _while_wanted(line: Line, work: Coroutine[Any, Any, None]) -> None:
+    """Work until the page's server hangs up, because the browser has left."""
+    async with alongside(work) as doing, alongside(line.ended()) as left:
+        await asyncio.wait([doing, left], return_when=asyncio.FIRST_COMPLETED)
+    if not doing.cancelled():
+        doing.result()
+
+
+def _changes(what: object) -> bool:
+    return isinstance(what, wire.ChangeStack | wire.Terminal) or (
+        isinstance(what, wire.Call) and what.method not in ("GET", "HEAD")
+    )
+
+
+def _is_allowed(call: wire.Call) -> bool:
+    method = "GET" if call.method == "HEAD" else call.method
+    return is_allowed(method, call.path) and QUERY.fullmatch(call.query) is not None
+
+
+def _who(asked: Asked, session: Session) -> str:
+    """For the log. The user's name is quoted: a client chose the name, and could write more fields with it."""
+    return f"user={shlex.quote(session.user)} session={session.name} from={shlex.quote(asked.peer)}"

@@ -1,0 +1,87 @@
+"""The page that the daemon itself serves (`--ui`).
+
+Its server is a process without rights (`main.py`). The desk is in the daemon, and reaches the API through a unix
+socket of its own, like any client.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from api.errors import NotFound
+from api.server import tls
+from api.server.app import App
+from api.server.routers.ui import PageKey
+from base import pem
+from base.unprivileged import Unprivileged, User
+from daemon.config.settings import Config
+from daemon.hosts import split_host
+from daemon.listeners import listen_privately, open_sockets
+from daemon.swarm.addresses import interface_addresses
+
+if TYPE_CHECKING:
+    from daemon.ui.backend import Desk
+
+log = logging.getLogger(__name__)
+SOCKET = "ui.sock"
+
+
+class OwnPage:
+    """Satisfies `api.server.routers.ui.PageBackend`."""
+
+    def __init__(self, config: Config, names: Iterable[str]) -> None:
+        """`names`: host names of this machine."""
+        self._config = config
+        self._names = names
+        self._desk: Desk | None = None
+        self._certified: list[str] = []
+        """Names that the page's certificate is valid for."""
+
+    async def start(self, api: App, stack: contextlib.AsyncExitStack) -> None:
+        """Serve the page until `stack` is closed, if the configuration has `--ui`. Raises Conflict for an address in
+        use."""
+        if not self._config.ui:
+            return
+        from daemon.ui.address import LOOPBACK, certified  # late: most daemons do without
+        from daemon.ui.backend import Desk
+
+        config = self._config
+        path = config.exec_root / SOCKET
+        await listen_privately(api, path)
+        stack.callback(path.unlink, missing_ok=True)
+        os.chown(path, User.STACKS, 0)  # the docker CLI uses the socket, too
+        _, address, port = split_host(f"tcp://{config.ui}")
+        options: dict[str, object] = {}
+        if config.tls or config.tlsverify:
+            clients = config.tlscacert if config.tlsverify else None
+            tls.context(config.tlscert, config.tlskey, clients)  # the process reads them, too, but can't refuse a start
+            self._certified = certified(pem.read(config.tlscert, pem.CERTIFICATE))
+            options = {"certificate": str(config.tlscert), "key": str(config.tlskey), "authorities": str(clients or "")}
+        elif address not in LOOPBACK:
+            log.warning("the page is served without TLS: who listens can take a session over address=%s", address)
+        desk = Desk(str(path), read_only=config.ui_read_only, cli_user=User.STACKS)
+        stack.push_async_callback(desk.close)
+        server = Unprivileged(User.PAGE, "daemon.ui.main", config.exec_root, desk.answering.listen)
+        stack.push_async_callback(server.close)
+        names = [*self._names, address, *self._certified]
+        server.start(await open_sockets(address, port), {"names": names, **options})
+        self._desk = desk
+        log.info("page address=%s", self._address())
+
+    def new_key(self, user: str) -> PageKey:
+        if self._desk is None:
+            raise NotFound("this daemon serves no page: start it with --ui ADDRESS:PORT, or use `shoald open`")
+        return PageKey(address=self._address(), key=self._desk.sessions.new_key(user))
+
+    def _address(self) -> str:
+        from daemon.ui.address import found_at
+
+        _, address, port = split_host(f"tcp://{self._config.ui}")
+        own = "::1" if address == "::" else next(iter(interface_addresses().candidates.values()), "127.0.0.1")
+        address = found_at(address, own, self._certified)
+        scheme = "https" if self._config.tls or self._config.tlsverify else "http"
+        return f"{scheme}://{f'[{address}]' if ':' in address else address}:{port}/"

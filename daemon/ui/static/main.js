@@ -1,0 +1,116 @@
+// From the link to the page: a session, the feed, and the view that the address names.
+
+import { Refused, get, objects, openSession, session } from "./api.js";
+import { container } from "./container.js";
+import { create } from "./create.js";
+import { el } from "./dom.js";
+import { host } from "./host.js";
+import { Model, nothing } from "./model.js";
+import { node } from "./node.js";
+import { overview } from "./overview.js";
+import { payloads } from "./secrets.js";
+import { service } from "./service.js";
+import { stack } from "./stack.js";
+import { task } from "./task.js";
+
+const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container };
+const AGAIN_MS = 1500;
+
+const model = new Model();
+const context = { model, readOnly: false };
+const [content, nav, link, version] = ["content", "nav", "link", "version"].map((id) => document.getElementById(id));
+let [view, due, versionLoaded] = [null, false, false];
+
+function show() {
+  const [name, id] = location.hash.replace(/^#\/?/, "").split("/");
+  const chosen = !name && model.alone !== null ? host : VIEWS[name] ?? overview;
+  view?.close?.();
+  view = chosen(context, id);
+  content.replaceChildren(view.element);
+  document.title = `${view.title} · Shoal`;
+  const links = [...(model.alone === null ? [["#/", "Swarm"]] : []), ["#/host", "This host"]];
+  nav.replaceChildren(...links.map(([href, text]) =>
+    el("a", { href, "aria-current": view.title === text.replace("This host", "Host") && "page" }, text)));
+  view.update({ ...nothing(), all: true });
+}
+
+function draw() {
+  due = false;
+  const touched = model.taken();
+  view?.update(touched);
+  link.className = model.lost ? "lost" : "live";
+  link.textContent = model.lost ? "The engine does not answer" : context.readOnly ? "Live, read-only" : "Live";
+  if (model.lost) versionLoaded = false; // the daemon may come back as another release
+  else if (!versionLoaded) loadVersion();
+}
+
+async function loadVersion() {
+  versionLoaded = true;
+  try {
+    const { Version, GitCommit } = await get("version");
+    version.textContent = `Shoal ${Version}, commit ${GitCommit || "unknown"}`;
+  } catch {
+    version.textContent = ""; // the header reports a daemon that does not respond
+  }
+}
+
+function later() {
+  if (!due) requestAnimationFrame(draw);
+  due = true;
+}
+
+async function follow() {
+  while (true) {
+    try {
+      for await (const messages of objects("/feed")) {
+        const alone = model.alone;
+        for (const message of messages) model.take(message);
+        const ready = model.whole || model.alone !== null;
+        if (ready && (!view || (alone === null) !== (model.alone === null))) show();
+        if (ready) later();
+      }
+    } catch (error) {
+      if (error instanceof Refused && error.status === 401) return stranger(error.message);
+    }
+    model.lost = "The page's server does not answer.";
+    later();
+    await new Promise((go) => setTimeout(go, AGAIN_MS));
+  }
+}
+
+function stranger(message) {
+  view?.close?.();
+  view = null;
+  link.textContent = "";
+  content.replaceChildren(el("div.stranger", { role: "alert" }, el("h1", null, "This link opens nothing"), el("p", null, message)));
+}
+
+async function begin() {
+  const key = new URLSearchParams(location.hash.slice(1)).get("key");
+  let refused = null;
+  if (key) {
+    history.replaceState(null, "", location.pathname); // neither seen nor kept
+    await openSession(key).catch((error) => { refused = error; });
+  }
+  try {
+    context.readOnly = (await session()).ReadOnly; // there may be one from before
+  } catch (error) {
+    stranger((refused ?? error).message);
+    return;
+  }
+  document.querySelector(".skip").addEventListener("click", (event) => {
+    event.preventDefault(); // the address names a view, not a place in it
+    content.focus();
+  });
+  addEventListener("hashchange", () => {
+    if (new URLSearchParams(location.hash.slice(1)).has("key")) location.reload();
+    else if (view) {
+      show();
+      content.focus({ preventScroll: true });
+      scrollTo(0, 0);
+    }
+  });
+  follow();
+}
+
+begin();

@@ -1,0 +1,117 @@
+"""`userns-remap`: the subordinate ids for containers, and the matching data root, as with dockerd.
+
+The setting names a user, `user:group`, or their numbers. `default` is the user `dockremap`, made if missing.
+"""
+
+from __future__ import annotations
+
+import grp
+import logging
+import pwd
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from daemon.config.settings import Config
+from worker.engine.idmap import IdMap, joined
+
+log = logging.getLogger(__name__)
+
+OWN_USER = "dockremap"
+SUBUID, SUBGID = Path("/etc/subuid"), Path("/etc/subgid")
+FIRST, SIZE = 100_000, 65_536
+"""For ranges made here."""
+
+
+def remapped(config: Config) -> Config:
+    """The configuration with its ids, and with a data root of their own, so nothing mixes. Raises InvalidArgument for
+    an unknown user, and for a user without subordinate ids."""
+    if not config.userns_remap:
+        return config
+    name, number = _user(config.userns_remap)
+    if number == 0:
+        log.warning("userns-remap: root can't stand for itself; containers have the host's user namespace")
+        return config
+    uids, gids = (ranges_of(_read(path), name, number) for path in (SUBUID, SUBGID))
+    for found, path in ((uids, SUBUID), (gids, SUBGID)):
+        if not found:
+            raise InvalidArgument(f"userns-remap: {path} has no range for the user {name}")
+    ids = IdMap(joined(uids), joined(gids))
+    return replace(config, ids=ids, data_root=config.data_root / "{}.{}".format(*ids.root))
+
+
+def ranges_of(text: str, name: str, number: int) -> list[tuple[int, int]]:
+    """(first id, size) of a user's ranges in /etc/subuid or /etc/subgid, by name or number; the lowest come first.
+    Pure."""
+    return sorted((first, size) for owner, first, size in _ranges(text) if owner in (name, str(number)))
+
+
+def free_range(*texts: str) -> int:
+    """The first of SIZE ids outside of all ranges in these files. Pure."""
+    free = FIRST
+    for first, size in sorted((first, size) for text in texts for _, first, size in _ranges(text)):
+        if first < free + SIZE:
+            free = max(free, first + size)
+    return free
+
+
+def _ranges(text: str) -> list[tuple[str, int, int]]:
+    found = []
+    for line in text.splitlines():
+        owner, *numbers = line.strip().split(":")
+        if len(numbers) == 2 and all(each.isdecimal() for each in numbers):
+            found.append((owner, int(numbers[0]), int(numbers[1])))
+    return found
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text()
+    except FileNotFoundError:
+        return ""
+
+
+def _user(setting: str) -> tuple[str, int]:
+    """Name and number. The group only has to exist: its members' ids are the user's own."""
+    user, colon, group = setting.partition(":")
+    if setting == "default":
+        _make_own_user()
+        user = OWN_USER
+    try:
+        found = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+    except KeyError:
+        raise InvalidArgument(f"userns-remap: there is no user {user!r}") from None
+    group = group if colon else user
+    try:
+        _ = grp.getgrgid(int(group)) if group.isdecimal() else grp.getgrnam(group)
+    except KeyError:
+        raise InvalidArgument(f"userns-remap: there is no group {group!r}") from None
+    return found.pw_name, found.pw_uid
+
+
+def _make_own_user() -> None:
+    """Idempotent, also after half of the work."""
+    try:
+        pwd.getpwnam(OWN_USER)
+    except KeyError:
+        _run(["useradd", "--system", "--user-group", "--no-create-home", "--shell", "/bin/false", OWN_USER])
+        log.info("user made for userns-remap name=%s", OWN_USER)
+    number = pwd.getpwnam(OWN_USER).pw_uid
+    texts = [_read(SUBUID), _read(SUBGID)]
+    first = free_range(*texts)
+    for text, flag in zip(texts, ("--add-subuids", "--add-subgids"), strict=True):
+        if not ranges_of(text, OWN_USER, number):
+            _run(["usermod", flag, f"{first}-{first + SIZE - 1}", OWN_USER])
+
+
+def _run(command: Sequence[str]) -> None:
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    except (OSError, subprocess.SubprocessError) as error:
+        raise InvalidArgument(f"userns-remap: the user {OWN_USER} can't be made: {error}") from None
+    if done.returncode != 0:
+        words = done.stderr.strip() or f"{command[0]} ended with {done.returncode}"
+        raise InvalidArgument(f"userns-remap: the user {OWN_USER} can't be made: {words}")

@@ -1,0 +1,111 @@
+"""Places on the swarm's networks for users' own containers (`docker run --network`).
+
+A node asks for a place at the start of such a container, and gives the place back after its end. It asks the leader,
+whose word on addresses counts. Like the tasks of a service, the place becomes part of the knowledge of all nodes on the
+network.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from api.errors import Forbidden, Unavailable
+from api.rpc.server import Peer
+from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest, DetachResponse
+from api.types.levels import Need
+from api.types.objects import Guest, Node, Service, SwarmNetwork, Task
+from base.ids import swarm_id
+from manager.allocator.networks import Addresses, Exhausted
+from manager.controlapi.featurelevel import check_level
+from manager.controlapi.networks import find_network
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+
+
+class Guests:
+    """Answers nodes. On other managers than the leader the store refuses, and the node asks the next manager."""
+
+    def __init__(self, store: Store, node_id: str) -> None:
+        """`node_id`: this manager's own."""
+        self._store = store
+        self._node_id = node_id
+
+    async def attach(self, request: AttachRequest, peer: Peer) -> AttachResponse:
+        """A place for a container of the calling node; its present place on this network, if there is any.
+
+        Raises NotFound, Forbidden (not attachable), Conflict (address in use), InvalidArgument, Unavailable (no address
+        is left), NotSupported (a manager of an older release).
+        """
+
+        def change(batch: Batch) -> AttachResponse:
+            view = batch.view
+            network = find_network(view, request.network)
+            check_attachable(network)
+            check_level(view, Need(1, "containers on networks of the swarm"), self._node_id)
+            if view.get(Node, peer.node_id) is None:
+                raise Forbidden(f"node {peer.node_id} is not part of the swarm")
+            if network.spec.of_nodes:
+                return AttachResponse(
+                    network_id=network.id, network_name=network.spec.name, address="", made=network.spec
+                )
+            guest = place(view, network, request, peer.node_id)
+            if guest != view.get(Guest, guest.id):
+                batch.put(guest)
+            address = guest.address.partition("/")[0]
+            return AttachResponse(network_id=network.id, network_name=network.spec.name, address=address)
+
+        return await self._store.update(Component.DISPATCHER, change)
+
+    async def detach(self, request: DetachRequest, peer: Peer) -> DetachResponse:
+        """Take places back; missing places are fine."""
+
+        def change(batch: Batch) -> None:
+            for guest in batch.view.guests_on_node(peer.node_id):
+                if guest.id in request.ids:
+                    batch.delete(guest)
+
+        await self._store.update(Component.DISPATCHER, change)
+        return DetachResponse()
+
+
+def check_attachable(network: SwarmNetwork) -> None:
+    """Raises Forbidden with Docker's words, Unavailable for a network without addresses yet."""
+    name = network.spec.name
+    if not network.spec.attachable:
+        raise Forbidden(f"Could not attach to network {name}: network {name} not manually attachable")
+    if not network.allocated:
+        raise Unavailable(f"network {name} has no addresses yet; try again in a moment")
+
+
+def place(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str) -> Guest:
+    """The container's new place. Pure but for the new id."""
+    known = next(
+        (
+            guest
+            for guest in view.guests_on_node(node_id)
+            if (guest.network_id, guest.container_id) == (network.id, request.container_id)
+        ),
+        None,
+    )
+    if known is not None and request.address in ("", known.address.partition("/")[0]):
+        return msgspec.structs.replace(known, name=request.name, aliases=request.aliases)
+    networks, nodes = view.all(SwarmNetwork), view.all(Node)
+    addresses = Addresses(networks, view.all(Service), view.all(Task), nodes, guests=view.all(Guest))
+    if request.address:
+        address: str | Exhausted = addresses.take_this(network.id, request.address)
+    else:
+        address = addresses.take(network.id)
+    if isinstance(address, Exhausted):
+        raise Unavailable(f"no available IPv4 addresses on network {network.spec.name}")
+    if known is not None:
+        return msgspec.structs.replace(known, name=request.name, aliases=request.aliases, address=address)
+    return Guest(
+        id=swarm_id(),
+        network_id=network.id,
+        node_id=node_id,
+        container_id=request.container_id,
+        name=request.name,
+        aliases=request.aliases,
+        address=address,
+    )

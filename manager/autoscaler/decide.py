@@ -1,0 +1,198 @@
+"""Services whose number of tasks follows their use. Pure.
+
+The use of a service's tasks tells how many tasks would have the wished use. The number grows soon after the use, and
+shrinks only after minutes with less. Tasks without figures are idle for the one, and busy for the other.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from api.errors import InvalidArgument
+from api.types.objects import ScalingStep, Service, Task, TaskState
+from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceSpec, TaskSpec
+from api.types.usage import TaskUse
+from base.clock import NS
+from base.text import whole
+from manager.cron import schedule as cron
+from manager.spec import updatestatus
+
+SCALE: Final = "shoal.scale"
+"""On a service: the least and the most tasks, and the use to keep them at: `2-10 cpu=60% memory=80%`."""
+GROW_S: Final = 15.0
+"""For so long the tasks have to be too few before there are more."""
+SHRINK_S: Final = 300.0
+"""For so long they have to be too many before there are fewer."""
+TOLERANCE: Final = 1.1
+"""A use above the wished use by less than this factor makes no more tasks."""
+WARM_UP_S: Final = 15.0
+"""The use of a task does not count while it starts."""
+_RANGE: Final = re.compile(r"(\d{1,6})-(\d{1,6})", re.ASCII)
+_RIGHT: Final = "'2-10 cpu=60%'"
+
+
+class Scale(NamedTuple):
+    least: int
+    most: int
+    wanted: Mapping[str, int]
+    """Percent, by `cpu` and `memory`."""
+
+
+def scale(labels: Mapping[str, str]) -> Scale | None:
+    """None without the label. Raises InvalidArgument."""
+    text = labels.get(SCALE)
+    if text is None:
+        return None
+    first, *rest = text.split() or [""]
+    found = _RANGE.fullmatch(first)
+    least, most = (int(found[1]), int(found[2])) if found is not None else (0, 0)
+    if not 0 < least < most:
+        raise InvalidArgument(f"label {SCALE}: {first!r} is no range of tasks from 1: {_RIGHT}")
+    wanted = dict[str, int]()
+    for word in rest:
+        name, _, share = word.partition("=")
+        percent = whole(share.removesuffix("%"))
+        if name not in ("cpu", "memory") or name in wanted or not percent or percent > 100:
+            raise InvalidArgument(f"label {SCALE}: {word!r} is no use of cpu or memory from 1% to 100%: {_RIGHT}")
+        wanted[name] = percent
+    if not wanted:
+        raise InvalidArgument(f"label {SCALE}: {text!r} names no use to keep the tasks at: {_RIGHT}")
+    return Scale(least, most, wanted)
+
+
+def check_scale(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for a wrong label, and for a service without a number of tasks to change."""
+    wish = scale(spec.labels)
+    if wish is None:
+        return
+    if spec.mode.is_job or spec.mode.on_each_node or cron.of_labels(spec.labels) is not None:
+        raise InvalidArgument(f"label {SCALE}: only a replicated service without a timetable can be scaled")
+    if "memory" in wish.wanted and not _whole_of(spec.task_template)["memory"]:
+        raise InvalidArgument(f"label {SCALE}: memory is a share of the tasks' limit: set --limit-memory")
+
+
+def of_labels(labels: Mapping[str, str]) -> Scale | None:
+    """As `scale`; None also for a wrong label, which an older release let pass."""
+    try:
+        return scale(labels)
+    except InvalidArgument:
+        return None
+
+
+def _whole_of(template: TaskSpec) -> dict[str, int]:
+    """What 100% is: a task's limit, or else its reservation; for the cpu, or else a whole processor."""
+    asked = template.resources or ResourceRequirements()
+    limits, reserved = asked.limits or Resources(), asked.reservations or Resources()
+    return {
+        "cpu": limits.nano_cpus or reserved.nano_cpus or NS,
+        "memory": limits.memory_bytes or reserved.memory_bytes,
+    }
+
+
+def counted(spec: ServiceSpec, before: ServiceSpec | None) -> ServiceSpec:
+    """A user's spec that names no number of tasks leaves the number as it is, so that a stack can be deployed again.
+
+    Args:
+        before: the service's present spec, if there is a service.
+    """
+    wish, mode = of_labels(spec.labels), spec.mode
+    if wish is None or mode.is_job or mode.on_each_node:
+        return spec
+    if mode.replicated is not None and mode.replicated.replicas is not None:
+        return spec
+    replicated = before.mode.replicated if before is not None else None
+    present = replicated.replicas if replicated is not None else None
+    return _with_count(spec, wish.least if present is None else present)
+
+
+def _with_count(spec: ServiceSpec, count: int) -> ServiceSpec:
+    mode = msgspec.structs.replace(spec.mode, replicated=ReplicatedService(replicas=count))
+    return msgspec.structs.replace(spec, mode=mode)
+
+
+class Look(NamedTuple):
+    """What the use of a service's tasks says at one moment."""
+
+    at: float
+    least: int
+    """So many tasks are needed for sure."""
+    most: int
+    """No more tasks than these are needed for sure."""
+    why: str
+
+
+def look(
+    service: Service, wish: Scale, tasks: Sequence[Task], uses: Mapping[str, TaskUse], now: int, at: float
+) -> Look:
+    """
+    Args:
+        now: ns, by the clock that gives the tasks their times.
+        at: seconds, by a clock that never jumps.
+    """
+    count = count_of(service)
+    ripe = [
+        uses[task.id]
+        for task in tasks
+        if task.id in uses
+        and task.desired_state is TaskState.RUNNING
+        and task.status.state is TaskState.RUNNING
+        and now - task.meta.updated_at >= WARM_UP_S * NS
+    ]
+    unknown = max(count - len(ripe), 0)
+    full, found = _whole_of(service.spec.task_template), list[Look]()
+    for name, percent in wish.wanted.items():
+        used = [use.nano_cpus if name == "cpu" else use.memory_bytes for use in ripe]
+        needed = sum(used) * 100 / (full[name] * percent) if full[name] else 0.0
+        mean = round(100 * sum(used) / (full[name] * len(used))) if used and full[name] else 0
+        least = math.ceil(needed) if needed > count * TOLERANCE else min(math.ceil(needed), count)
+        found.append(Look(at, least, math.ceil(needed) + unknown, f"{name} at {mean}%, {percent}% wanted"))
+    return max(found, key=lambda each: (each.least, each.most))._replace(most=max(each.most for each in found))
+
+
+def count_of(service: Service) -> int:
+    replicated = service.spec.mode.replicated
+    return 1 if replicated is None or replicated.replicas is None else replicated.replicas
+
+
+def may_scale(service: Service) -> bool:
+    """Not while an update runs or is paused, nor after the service was scaled to 0, which switches it off."""
+    status = service.update_status
+    return count_of(service) > 0 and (status is None or status.state in updatestatus.OVER)
+
+
+def next_step(wish: Scale, count: int, looks: Sequence[Look]) -> tuple[int, str] | None:
+    """Another number of tasks, and the reason. None: it is right, or nobody knows yet.
+
+    Args:
+        looks: at the present tasks, the last one last.
+    """
+    if not wish.least <= count <= wish.most:
+        return min(max(count, wish.least), wish.most), f"{wish.least} to {wish.most} tasks are allowed"
+    if not looks:
+        return None
+    now = looks[-1].at
+    if looks[0].at <= now - GROW_S:
+        needed = min((each for each in looks if each.at >= now - GROW_S), key=lambda each: each.least)
+        if (more := min(needed.least, 2 * count, wish.most)) > count:
+            return more, needed.why
+    if looks[0].at <= now - SHRINK_S:
+        needed = max((each for each in looks if each.at >= now - SHRINK_S), key=lambda each: each.most)
+        if (fewer := max(needed.most, -(-count // 2), wish.least)) < count:
+            return fewer, needed.why
+    return None
+
+
+def scaled(service: Service, count: int, why: str, now: int) -> Service:
+    """The service with another number of tasks. A rollback keeps this number, if the spec before was scaled, too."""
+    before = service.previous_spec
+    if before is not None and of_labels(before.labels) is not None:
+        before = _with_count(before, count)
+    step = ScalingStep(at=now, before=count_of(service), after=count, reason=why)
+    return msgspec.structs.replace(
+        service, spec=_with_count(service.spec, count), previous_spec=before, last_scaling=step
+    )

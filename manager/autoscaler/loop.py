@@ -1,0 +1,93 @@
+"""Changes the number of tasks of services with `shoal.scale`, by the use that nodes tell with their heartbeats.
+
+What was seen is in memory alone: a new leader looks for as long as any leader does before it changes a number.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from api.types.objects import Service
+from api.types.swarm import ServiceSpec
+from api.types.usage import TaskUse
+from manager.autoscaler import decide as autoscaling
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+
+log = logging.getLogger(__name__)
+LOOK_EVERY_S: Final = 5.0
+"""As often as nodes tell their use."""
+
+
+class Meter(Protocol):
+    """The dispatcher, which hears the nodes."""
+
+    def measure(self, service_ids: Collection[str]) -> None:
+        """From now on, have nodes tell the use of these services' tasks, and of no others."""
+        ...
+
+    def task_uses(self) -> Mapping[str, TaskUse]:
+        """By task."""
+        ...
+
+
+@dataclass
+class _Watched:
+    spec: ServiceSpec
+    """Any change of the service begins a new series of looks, also a change of the number by hand."""
+    looks: deque[autoscaling.Look] = field(
+        default_factory=lambda: deque(maxlen=int(autoscaling.SHRINK_S / LOOK_EVERY_S) + 2)
+    )
+
+
+class Scaler:
+    """Leader only."""
+
+    def __init__(self, store: Store, meter: Meter) -> None:
+        self._store = store
+        self._meter = meter
+        self._watched: dict[str, _Watched] = {}
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await self.step()
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    async def step(self) -> None:
+        """Look at all services with the label, and scale those whose use says so."""
+        view, now, at = self._store.view(), self._store.clock.now_ns(), self._store.clock.monotonic()
+        wishes = {
+            service.id: wish
+            for service in view.all(Service)
+            if autoscaling.SCALE in service.spec.labels
+            and (wish := autoscaling.of_labels(service.spec.labels)) is not None
+        }
+        self._meter.measure(wishes.keys())
+        self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in wishes}
+        uses = self._meter.task_uses() if wishes else {}
+        for service_id, wish in wishes.items():
+            service = view.get(Service, service_id)
+            if service is None or not autoscaling.may_scale(service):
+                self._watched.pop(service_id, None)
+                continue
+            seen = self._watched.get(service_id)
+            if seen is None or seen.spec != service.spec:
+                seen = self._watched[service_id] = _Watched(service.spec)
+            seen.looks.append(autoscaling.look(service, wish, view.tasks_of_service(service_id), uses, now, at))
+            if (found := autoscaling.next_step(wish, autoscaling.count_of(service), seen.looks)) is not None:
+                await self._scale(service, *found)
+
+    async def _scale(self, service: Service, count: int, why: str) -> None:
+        def change(batch: Batch) -> None:
+            now = batch.view.get(Service, service.id)
+            if now is not None and now.spec == service.spec and autoscaling.may_scale(now):
+                batch.put(autoscaling.scaled(now, count, why, batch.now))
+                log.info("service=%s has %d tasks from now on: %s", service.spec.name, count, why)
+
+        await self._store.update(Component.ORCHESTRATOR, change)

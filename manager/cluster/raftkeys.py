@@ -1,0 +1,144 @@
+"""The keys that seal this manager's Raft log: in the certificates directory, beside the node's own key.
+
+A key is durable before its first use, and stays until a load of the log has shown that no record needs it. The file
+tells how its keys are wrapped: plain, or sealed while the swarm has autolock (`ca.autolock`).
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from api.errors import Internal, Unauthorized, Unavailable
+from base import mirroredfile
+from base.atomicfile import write_durably
+from base.clock import NS, Clock
+from base.mirroredfile import Twice
+from ca.autolock import Vault
+from raft.storage.encryption import KEY_BYTES, KeyRing
+
+FILE = "swarm-raft.keys"
+PLAIN, LOCKED = "plain", "lock"
+ROTATE_AGE_NS = 7 * 24 * 3600 * NS
+"""A renewed certificate brings a new key along, unless the present key is younger."""
+
+
+class _Key(msgspec.Struct, frozen=True, kw_only=True):
+    number: int
+    created: int
+    """Nanoseconds since the epoch."""
+    key: bytes
+
+
+class _File(msgspec.Struct, frozen=True, kw_only=True):
+    format: int = 1
+    wrapped: str = PLAIN
+    keys: list[_Key] = []
+    sealed: bytes = b""
+    """The keys in sealed form, if locked."""
+
+
+class RaftKeys:
+    """A manager's keys; the storage seals with `ring`."""
+
+    def __init__(self, directory: Path, clock: Clock, *, log_exists: bool, vault: Vault | None = None) -> None:
+        """Read the keys, or make the first key for a new log. Blocks.
+
+        Raises Unavailable for a log without a key, Internal for an unreadable file, Unauthorized for a locked file.
+        """
+        self._vault = vault or Vault(directory)
+        self._kept = Twice.beside(directory, FILE)
+        self._clock = clock
+        self._keys = self._read()
+        if not self._keys:
+            if log_exists:
+                raise Unavailable(f"{self._kept.first} is missing: the raft log can't be read without its key")
+            self._write([self._new(1)])
+        elif len(set(self._kept.contents())) > 1 or not all(path.exists() for path in self._kept):
+            with suppress(OSError):  # a full disk is no obstacle: a good copy exists
+                self._write(self._keys)
+        self.ring = KeyRing({key.number: key.key for key in self._keys})
+
+    def rotate_if_old(self) -> bool:
+        """Replace an old key by a new key for new records. Blocks."""
+        newest = self._keys[-1]
+        if self._clock.now_ns() - newest.created < ROTATE_AGE_NS:
+            return False
+        fresh = self._new(newest.number + 1)
+        self._write([*self._keys, fresh])
+        self.ring.add(fresh.number, fresh.key)
+        return True
+
+    def reseal(self) -> None:
+        """Store the keys again, sealed or plain by the vault's present state. Blocks."""
+        self._write(self._keys)
+
+    def prune(self) -> None:
+        """Forget keys without use in the log, which was just loaded as a whole. Blocks."""
+        kept = [key for key in self._keys[:-1] if key.number in self.ring.opened]
+        if len(kept) + 1 < len(self._keys):
+            self._write([*kept, self._keys[-1]])
+
+    def _new(self, number: int) -> _Key:
+        return _Key(number=number, created=self._clock.now_ns(), key=os.urandom(KEY_BYTES))
+
+    def _read(self) -> list[_Key]:
+        """The keys of both copies: an older first copy lacks the newest key. If both have a key, the first copy
+        counts."""
+        found: dict[int, _Key] = {}
+        damage: Exception | None = None
+        for stored in self._kept.contents():
+            try:
+                found = {key.number: key for key in self._unwrapped(stored)} | found
+            except msgspec.MsgspecError as error:
+                damage = error
+            except Unauthorized as error:
+                if self._vault.locked:
+                    raise
+                damage = error
+        if damage is not None and not found:
+            raise Internal(f"{self._kept.first}: {damage}")
+        return sorted(found.values(), key=lambda key: key.number)
+
+    def _unwrapped(self, stored: bytes) -> list[_Key]:
+        content = msgspec.json.decode(stored, type=_File)
+        if content.wrapped not in (PLAIN, LOCKED) or content.format != 1:
+            raise Internal(f"{self._kept.first}: keys wrapped by {content.wrapped!r} are not known to this version")
+        keys = content.keys
+        if content.wrapped == LOCKED:
+            keys = msgspec.json.decode(self._vault.unseal(content.sealed), type=list[_Key])
+        return keys
+
+    def _write(self, keys: list[_Key]) -> None:
+        """Durable on return, whole after a crash."""
+        content = _File(keys=keys)
+        if self._vault.open_now:
+            content = _File(wrapped=LOCKED, sealed=self._vault.seal(msgspec.json.encode(keys)))
+        for path in reversed(self._kept):  # a crash must not leave plain keys beside sealed keys
+            write_durably(path, msgspec.json.encode(content))
+        self._keys = keys
+
+
+def sealed_again(stored: bytes, vault: Vault) -> bytes | None:
+    """The content of a file of keys, sealed by an open vault; None if it is damaged or sealed by another vault."""
+    try:
+        content = msgspec.json.decode(stored, type=_File)
+        keys = vault.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
+    except (msgspec.MsgspecError, Unauthorized):
+        return None
+    return msgspec.json.encode(_File(wrapped=LOCKED, sealed=vault.seal(keys)))
+
+
+def set_aside(directory: Path) -> None:
+    """Rename unreadable files."""
+    for path in Twice.beside(directory, FILE):
+        if path.exists():
+            mirroredfile.set_aside(path)
+
+
+def forget(directory: Path) -> None:
+    """Remove the keys of a former manager."""
+    Twice.beside(directory, FILE).remove()

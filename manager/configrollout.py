@@ -1,0 +1,103 @@
+"""New versions of secrets and configs roll through the services with an older version.
+
+The label `shoal.follow` on a new secret or config requests this. Each of the services is updated under its own update
+rules. Once all have the new version in their spec, the secret or config is marked as done: a service that goes back to
+an older version later is not moved again. Runs on the leader; the store tells the rest of the work.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+
+import msgspec
+
+from api.types.objects import Service
+from api.types.secret import TYPES, Config, Kind, Secret
+from api.types.swarm import ServiceSpec
+from manager.labels.definitions import FOLLOW
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+
+log = logging.getLogger(__name__)
+
+_VERSION = re.compile(r"(?:[._-]v?\d+)+$")
+
+
+class Follower:
+    """The leader's loop."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with self._store.watch([f"{kind}s" for kind in TYPES]) as watch:
+            while True:
+                while moved := await self._store.update(Component.MANAGER, _step):
+                    log.info("a service follows to a new version %s", moved)
+                await watch.next()
+
+
+def _step(batch: Batch) -> str:
+    """Move a service, or mark finished payloads. Returns the text of this step, "" if nothing is left."""
+    for kind in TYPES:
+        for payload in batch.view.payloads(kind):
+            if FOLLOW not in payload.spec.labels or payload.followed:
+                continue
+            older = earlier(batch.view, kind, payload)
+            for service in batch.view.all(Service):
+                spec = moved(service, kind, older, payload)
+                if spec is not service.spec:
+                    batch.put(
+                        msgspec.structs.replace(service, spec=spec, previous_spec=service.spec, update_status=None)
+                    )
+                    return f"service={service.id} {kind}={payload.spec.name}"
+            batch.put(msgspec.structs.replace(payload, followed=True))
+            return f"{kind}={payload.spec.name} done"
+    return ""
+
+
+def stem(name: str) -> str:
+    """A name without its version: `app` of `app.2`, `app-v3` and `app_2026-12-18`."""
+    return _VERSION.sub("", name)
+
+
+def earlier(view: View, kind: Kind, payload: Secret | Config) -> set[str]:
+    """The ids of a new version's predecessors: the payload named in its label, or all older versions of its name."""
+    named = payload.spec.labels[FOLLOW]
+    return {
+        other.id
+        for other in view.payloads(kind)
+        if other.id != payload.id
+        and other.meta.created_at < payload.meta.created_at
+        and (other.spec.name == named if named != "true" else stem(other.spec.name) == stem(payload.spec.name))
+    }
+
+
+def moved(service: Service, kind: Kind, older: set[str], payload: Secret | Config) -> ServiceSpec:
+    """The service's spec with the new version in place of older versions, as the same files; unchanged without any."""
+    template = service.spec.task_template
+    container = template.container_spec
+    if kind == "secret":
+        secrets = [
+            msgspec.structs.replace(each, secret_id=payload.id, secret_name=payload.spec.name)
+            if each.secret_id in older
+            else each
+            for each in container.secrets
+        ]
+        changed = msgspec.structs.replace(container, secrets=secrets)
+    else:
+        configs = [
+            msgspec.structs.replace(each, config_id=payload.id, config_name=payload.spec.name)
+            if each.config_id in older
+            else each
+            for each in container.configs
+        ]
+        changed = msgspec.structs.replace(container, configs=configs)
+    if changed == container:
+        return service.spec
+    return msgspec.structs.replace(
+        service.spec, task_template=msgspec.structs.replace(template, container_spec=changed)
+    )

@@ -1,0 +1,47 @@
+"""The levels of a swarm's managers during an upgrade (`api.types.levels`). Pure."""
+
+from __future__ import annotations
+
+from api.errors import NotSupported
+from api.types.levels import Need, need
+from api.types.objects import Node, Service, SwarmNetwork, Wire
+from manager.controlapi.lookup import hostname
+from manager.labels.validate import needed as needed_by_labels
+from manager.store.tables import TABLES
+from manager.store.view import View
+
+
+def check_level(view: View, needed: Need, node_id: str) -> None:
+    """Raises NotSupported for a need above the level of any manager. This manager, `node_id`, does not count: it may
+    not have described itself yet."""
+    if not needed.level:
+        return
+    for node in view.all(Node):
+        known = node.description.level if node.description is not None else 0
+        if node.manager_status is not None and node.id != node_id and known < needed.level:
+            name = hostname(node) or node.id
+            raise NotSupported(f"{needed.field}: manager {name} runs a release without it: upgrade all managers first")
+
+
+def check_joiner(view: View, level: int) -> None:
+    """Raises NotSupported for a manager of a release that can't read, or would forget, parts of the swarm's state."""
+    present = kept(view)
+    if level < present.level:
+        raise NotSupported(
+            f"this swarm has {present.field}, which the release of this manager does not know: upgrade it first"
+        )
+
+
+def kept(view: View) -> Need:
+    """The highest need in the whole store."""
+    found = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.empty(table)]
+    cluster = view.cluster()
+    if cluster is not None:
+        found += [
+            need(cluster.spec),
+            Need(1, "address pools or a data path port") if cluster.wire != Wire() else Need(),
+            Need(1, "an ingress network of its own") if cluster.ingress_removed else Need(),
+        ]
+    found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
+    found += [need(network.spec) for network in view.all(SwarmNetwork)]
+    return max(found, default=Need(), key=lambda each: each.level)

@@ -1,0 +1,290 @@
+"""The operations on services, nodes and the swarm, each a single store transaction. Run on the leader.
+
+Each `_x` function gets the batch and the operation: it checks against the state, puts, and returns the answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.types.levels import Need
+from api.types.objects import Cluster, JoinTokens, Node, NodeState, Service, SwarmNetwork, UpdateStatus
+from api.types.swarm import ServiceSpec
+from base.ids import swarm_id
+from ca.autolock import new_unlock_key
+from ca.tokens import parse_token
+from manager import operations as ops
+from manager.autoscaler.decide import counted
+from manager.controlapi import networks, ports, secrets, validate
+from manager.controlapi.defaults import filled
+from manager.controlapi.featurelevel import check_joiner, check_level
+from manager.controlapi.lookup import find_node, find_service
+from manager.controlapi.names import random_name
+from manager.controlapi.rootca import check_external, rotated
+from manager.cron.jobiteration import next_iteration
+from manager.labels.canary import is_promotion
+from manager.spec.updatestatus import ROLLING_BACK, under_way
+from manager.store.store import SPEC_BYTES_MAX, Batch, Store
+from manager.store.tables import encode
+from manager.store.transitions import Component
+from manager.store.view import View
+
+T = TypeVar("T")
+
+
+class RaftMembers(Protocol):
+    """Raft's membership, in the eyes of changes of nodes."""
+
+    def safe_to_remove(self, raft_id: int) -> bool:
+        """Whether a quorum of reachable members stays without this member."""
+        ...
+
+    async def remove(self, raft_id: int) -> None: ...
+
+
+class Writes:
+    """Runs the control API's operations."""
+
+    def __init__(
+        self, store: Store, members: RaftMembers, new_token: Callable[[bytes], str], node_id: str = ""
+    ) -> None:
+        """`node_id`: this manager's own."""
+        self._node_id = node_id
+        self._store = store
+        self._members = members
+        self._new_token = new_token
+
+    def handlers(self) -> ops.Handlers:
+        return {
+            ops.CreateService: self.create_service,
+            ops.UpdateService: self.update_service,
+            ops.RemoveService: self.remove_service,
+            ops.CreateNetwork: self.create_network,
+            ops.RemoveNetwork: self.remove_network,
+            ops.UpdateNode: self.update_node,
+            ops.RemoveNode: self.remove_node,
+            ops.UpdateCluster: self.update_cluster,
+        }
+
+    async def _update(self, change: Callable[[Batch], T]) -> T:
+        return await self._store.update(Component.CONTROL_API, change)
+
+    # --- services -----------------------------------------------------------------------------------------------
+
+    async def create_service(self, operation: ops.CreateService) -> str:
+        spec = _service_spec(counted(operation.spec, None), operation.spec.name or random_name())
+
+        def change(batch: Batch) -> str:
+            if batch.view.service_named(spec.name) is not None:
+                raise Conflict(f"name conflicts with an existing object: service {spec.name} already exists")
+            found = networks.with_networks(batch.view, spec)
+            networks.check_ingress(batch.view, found)
+            secrets.check_references(batch.view, found)
+            ports.check_free(batch.view.all(Service), found, "")
+            job = next_iteration(batch.view, found, None, batch.now)
+            service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth, job=job)
+            batch.put(service)
+            return service.id
+
+        return await self._update(change)
+
+    async def update_service(self, operation: ops.UpdateService) -> None:
+        def change(batch: Batch) -> None:
+            service = find_service(batch.view, operation.ref)
+            if operation.roll_back:
+                _check_version(service.meta.version, operation.version)
+                before = _rolled_back(batch.view, service, batch.now)
+                networks.check_ingress(batch.view, before.spec)
+                secrets.check_references(batch.view, before.spec)
+                batch.put(before)
+                return
+            spec = _service_spec(counted(operation.spec, service.spec), operation.spec.name or service.spec.name)
+            _check_version(service.meta.version, operation.version)
+            if spec.name != service.spec.name:
+                raise NotSupported("renaming services is not supported")
+            if spec.mode.name != service.spec.mode.name:
+                raise NotSupported("service mode change is not allowed")
+            spec = networks.with_networks(batch.view, spec)
+            networks.check_ingress(batch.view, spec)
+            secrets.check_references(batch.view, spec)
+            ports.check_free(batch.view.all(Service), spec, service.id)
+            same = spec == service.spec and under_way(service)  # a stack deployed twice in a row, for example
+            batch.put(
+                msgspec.structs.replace(
+                    service,
+                    spec=spec,
+                    previous_spec=service.previous_spec if same or is_promotion(service.spec, spec) else service.spec,
+                    update_status=service.update_status if same else None,
+                    registry_auth=operation.auth or service.registry_auth,
+                    job=next_iteration(batch.view, spec, service, batch.now),
+                )
+            )
+
+        await self._update(change)
+
+    async def remove_service(self, operation: ops.RemoveService) -> None:
+        await self._update(lambda batch: batch.delete(find_service(batch.view, operation.ref)))
+
+    # --- networks -----------------------------------------------------------------------------------------------
+
+    async def create_network(self, operation: ops.CreateNetwork) -> str:
+        spec = networks.network_spec(operation.spec)
+
+        def change(batch: Batch) -> str:
+            networks.check_new(batch.view, spec)
+            network = SwarmNetwork(id=swarm_id(), spec=spec)
+            batch.put(network)
+            return network.id
+
+        return await self._update(change)
+
+    async def remove_network(self, operation: ops.RemoveNetwork) -> None:
+        def change(batch: Batch) -> None:
+            network = networks.find_network(batch.view, operation.ref)
+            networks.check_unused(batch.view, network)
+            if network.spec.ingress:
+                # A leader of the last release would make the ingress network anew.
+                check_level(batch.view, Need(1, "removal of the ingress network"), self._node_id)
+                batch.put(msgspec.structs.replace(_cluster(batch.view), ingress_removed=network.vni or 1))
+            batch.delete(network)
+
+        await self._update(change)
+
+    # --- nodes --------------------------------------------------------------------------------------------------
+
+    async def update_node(self, operation: ops.UpdateNode) -> None:
+        validate.node_spec(operation.spec)
+
+        def change(batch: Batch) -> None:
+            node = find_node(batch.view, operation.ref)
+            _check_version(node.meta.version, operation.version)
+            if node.spec.role == "manager" and operation.spec.role == "worker":
+                self._check_demotion(batch.view, node)
+            if node.spec.role == "worker" and operation.spec.role == "manager":
+                check_joiner(batch.view, node.description.level if node.description is not None else 0)
+            batch.put(msgspec.structs.replace(node, spec=operation.spec))
+
+        await self._update(change)
+
+    async def remove_node(self, operation: ops.RemoveNode) -> None:
+        raft_id = self._removable(find_node(self._store.view(), operation.ref), force=operation.force)
+        if raft_id:
+            await self._members.remove(raft_id)
+
+        def change(batch: Batch) -> None:
+            node = find_node(batch.view, operation.ref)
+            cluster = batch.view.cluster()
+            if cluster is not None:
+                batch.put(msgspec.structs.replace(cluster, removed_nodes=[*cluster.removed_nodes, node.id]))
+            batch.delete(node)
+            for guest in batch.view.guests_on_node(node.id):
+                batch.delete(guest)
+
+        await self._update(change)
+
+    def _removable(self, node: Node, *, force: bool) -> int:
+        """The Raft id to remove first, 0 for none. Raises when the node may not be removed (now)."""
+        if node.manager_status is not None:
+            raft_id = node.manager_status.raft_id
+            if not force or node.status.state is NodeState.READY:
+                raise InvalidArgument(
+                    f"node {node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to "
+                    "worker before removal"
+                )
+            if not self._members.safe_to_remove(raft_id):
+                raise InvalidArgument("can't remove member from the raft: this would result in a loss of quorum")
+            return raft_id
+        if not force and node.status.state is NodeState.READY:
+            raise InvalidArgument(f"node {node.id} is not down and can't be removed")
+        return 0
+
+    def _check_demotion(self, view: View, node: Node) -> None:
+        managers = [
+            other for other in view.all(Node) if other.spec.role == "manager" and other.manager_status is not None
+        ]
+        if node.manager_status is not None and len(managers) <= 1:
+            raise InvalidArgument("attempting to demote the last manager of the swarm")
+        if node.manager_status is not None and not self._members.safe_to_remove(node.manager_status.raft_id):
+            raise InvalidArgument("can't remove member from the raft: this would result in a loss of quorum")
+
+    # --- the swarm ----------------------------------------------------------------------------------------------
+
+    async def update_cluster(self, operation: ops.UpdateCluster) -> None:
+        def change(batch: Batch) -> None:
+            cluster = _cluster(batch.view)
+            spec = filled(operation.spec)
+            validate.swarm_spec(spec)
+            _check_version(cluster.meta.version, operation.version)
+            check_external(spec, cluster.root_ca.certificate_pem)
+            unlock_key = ""
+            if spec.encryption_config.auto_lock_managers:
+                unlock_key = new_unlock_key() if operation.rotate_unlock_key else cluster.unlock_key or new_unlock_key()
+            changed = msgspec.structs.replace(
+                cluster, spec=spec, join_tokens=self._tokens(cluster, operation), unlock_key=unlock_key
+            )
+            batch.put(rotated(changed, cluster.spec.ca_config, operation.spec.ca_config, batch.now))
+
+        await self._update(change)
+
+    def _tokens(self, cluster: Cluster, operation: ops.UpdateCluster) -> JoinTokens:
+        root = cluster.root_ca.certificate_pem
+        tokens = cluster.join_tokens
+        worker = _given("Worker", operation.worker_token, tokens.worker)
+        manager = _given("Manager", operation.manager_token, tokens.manager)
+        if worker == manager:
+            raise InvalidArgument("JoinTokens: the worker's and the manager's token must differ")
+        return JoinTokens(
+            worker=str(self._new_token(root)) if operation.rotate_worker_token else worker,
+            manager=str(self._new_token(root)) if operation.rotate_manager_token else manager,
+        )
+
+
+def _given(role: str, given: str, present: str) -> str:
+    """A user's token must name this swarm's root, as the present token does. No error repeats the token."""
+    if not given or given == present:
+        return present
+    try:
+        token = parse_token(given)
+    except InvalidArgument:
+        raise InvalidArgument(f"JoinTokens.{role}: not a join token") from None
+    if token.digest != parse_token(present).digest:
+        raise InvalidArgument(f"JoinTokens.{role}: the token is of another swarm")
+    return given
+
+
+def _rolled_back(view: View, service: Service, now: int) -> Service:
+    """The service with its previous spec. A job begins anew with this spec, at once: there is nothing to roll."""
+    if service.previous_spec is None:
+        raise InvalidArgument(f"service {service.id} does not have a previous spec")
+    status = UpdateStatus(state=ROLLING_BACK, started_at=now, message="manually requested rollback")
+    job = next_iteration(view, service.previous_spec, service, now)
+    return msgspec.structs.replace(
+        service,
+        spec=service.previous_spec,
+        previous_spec=service.spec,
+        update_status=status if job is None else None,
+        job=job,
+    )
+
+
+def _cluster(view: View) -> Cluster:
+    cluster = view.cluster()
+    assert cluster is not None, "the first manager writes the cluster before it serves"
+    return cluster
+
+
+def _service_spec(given: ServiceSpec, name: str) -> ServiceSpec:
+    """In canonical form, under this name. Raises InvalidArgument."""
+    spec = validate.service_spec(msgspec.structs.replace(given, name=name))
+    if (size := len(encode(spec))) > SPEC_BYTES_MAX:
+        raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX})")
+    return spec
+
+
+def _check_version(current: int, named: int) -> None:
+    if current != named:
+        raise OutOfSequence("update out of sequence")

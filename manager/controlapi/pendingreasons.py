@@ -1,0 +1,95 @@
+"""Why tasks of a service don't run yet, and since when. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.types.mountsharing import writable_local_volumes
+from api.types.objects import Task, TaskState, Waiting
+from api.wire.hints import cure
+from base.clock import NS
+from manager.labels.definitions import STAY, VOLUMES
+
+_STEPS = {
+    TaskState.NEW: "it gets its addresses and ports",
+    TaskState.PENDING: "the scheduler looks for a node",
+    TaskState.ASSIGNED: "its node has not taken it up yet",
+    TaskState.ACCEPTED: "its node has just taken it up",
+    TaskState.PREPARING: "its image is being pulled, or its container made",
+    TaskState.READY: "it starts when the one before it has stopped, and the restart delay is over",
+    TaskState.STARTING: "it is starting: its health check, if it has one, has not succeeded yet",
+}
+
+
+def waiting(tasks: Iterable[Task]) -> list[Waiting]:
+    """`tasks`: all tasks of a service. Returns tasks that shall run and don't, by their slot."""
+    by_slot: dict[object, list[Task]] = {}
+    for task in sorted(tasks, key=lambda task: task.meta.created_at):
+        by_slot.setdefault(task.slot or task.node_id, []).append(task)
+    found = [entry for slot in by_slot.values() if (entry := _of(slot)) is not None]
+    return sorted(found, key=lambda entry: (entry.slot, entry.node_id))
+
+
+def span(time_ns: int) -> str:
+    """A time in words."""
+    seconds = time_ns // NS
+    return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min"
+
+
+def _given_up(last: Task) -> Waiting | None:
+    """For a slot given up although nobody scaled it away: its tasks have failed too often."""
+    if last.desired_state is not TaskState.SHUTDOWN or last.status.state not in (TaskState.FAILED, TaskState.REJECTED):
+        return None
+    again = f"docker service update --force {last.service_name} starts it anew"
+    volumes = writable_local_volumes(last.spec.container_spec.mounts)
+    if volumes and last.labels.get(VOLUMES) != STAY:
+        again = (
+            f"docker service update --force --label-add {VOLUMES}={STAY} {last.service_name} restarts it on the node "
+            f"that has its volume {volumes[0]}"
+        )
+    return Waiting(
+        task_id=last.id,
+        slot=last.shown_slot,
+        node_id=last.node_id,
+        state=last.status.state,
+        since=last.status.timestamp,
+        reason=f"its restart policy starts it no more: {last.status.err}",
+        cure="; ".join(filter(None, (cure(last), again))),
+    )
+
+
+def _failed_predecessor(slot: list[Task], task: Task) -> Task | None:
+    """The task that `task` replaces, if it ended with an error. Older failures say nothing about why `task` waits."""
+    position = slot.index(task)
+    previous = slot[position - 1] if position else None
+    return previous if previous is not None and previous.status.state.terminal and previous.status.err else None
+
+
+def _of(slot: list[Task]) -> Waiting | None:
+    """`slot`: the slot's tasks, the newest last."""
+    wanted = [task for task in slot if task.desired_state <= TaskState.RUNNING]
+    if not wanted:
+        return _given_up(slot[-1])
+    if any(task.status.state is TaskState.RUNNING for task in wanted):
+        return None
+    task = wanted[-1]
+    if task.status.state.terminal:
+        return None
+    failed = _failed_predecessor(slot, task)
+    since = failed.status.timestamp if failed is not None else task.meta.created_at
+    reason = task.status.err or _STEPS.get(task.status.state, "")
+    if failed is not None and not task.status.err:
+        reason = f"the one before it ended: {failed.status.err}" + (f"; {reason}" if reason else "")
+    if task.failures > 1:
+        since = task.failing_since
+        often = f"started again {task.failures} times in {span(task.meta.created_at - since)}"
+        reason = f"{failed.status.err if failed is not None else reason}; {often}"
+    return Waiting(
+        task_id=task.id,
+        slot=task.shown_slot,
+        node_id=task.node_id,
+        state=task.status.state,
+        since=since,
+        reason=reason or "it waits for its turn",
+        cure=cure(task) or (cure(failed) if failed is not None else ""),
+    )

@@ -1,0 +1,201 @@
+"""Secrets and configs: limits, users, and the operations on them. Run on the leader.
+
+Texts are dockerd's. Both kinds have the same life: only labels ever change, and payloads in use can't be removed.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from typing import Final, TypeVar
+
+import msgspec
+
+from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.types.objects import Service
+from api.types.secret import TYPES, Config, Kind, PayloadSpec, Secret
+from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
+from api.wire import templates
+from base.ids import swarm_id
+from manager import operations as ops
+from manager.controlapi.lookup import by_prefix
+from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+
+DATA_BYTES: Final[dict[Kind, int]] = {"secret": 500 * 1024, "config": 1000 * 1024}
+"""Data is smaller than this."""
+NAME_LENGTH_MAX = 64
+LABEL_BYTES_MAX = 100_000
+assert max(DATA_BYTES.values()) + 2 * LABEL_BYTES_MAX < TRANSACTION_BYTES_MAX
+
+_NAME = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?", re.ASCII)
+T = TypeVar("T")
+
+
+class PayloadWrites:
+    """Runs the operations on secrets and configs."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def handlers(self) -> ops.Handlers:
+        return {ops.CreatePayload: self.create, ops.UpdatePayload: self.update, ops.RemovePayload: self.remove}
+
+    async def _update(self, change: Callable[[Batch], T]) -> T:
+        return await self._store.update(Component.CONTROL_API, change)
+
+    async def create(self, operation: ops.CreatePayload) -> str:
+        kind, given = operation.kind, operation.spec
+        check(kind, given)
+        spec = PayloadSpec(name=given.name, labels=given.labels, data=given.data, templating=given.templating)
+
+        def change(batch: Batch) -> str:
+            if batch.view.payload_named(kind, spec.name) is not None:
+                raise Conflict(f"{kind} {spec.name} already exists")
+            payload = TYPES[kind](id=swarm_id(), spec=spec)
+            batch.put(payload)
+            return payload.id
+
+        return await self._update(change)
+
+    async def update(self, operation: ops.UpdatePayload) -> None:
+        given = operation.spec
+        check_labels(given)
+
+        def change(batch: Batch) -> None:
+            payload = find(batch.view, operation.kind, operation.ref)
+            same = not given.data or hmac.compare_digest(given.data, payload.spec.data)
+            if given.name != payload.spec.name or not same:
+                raise InvalidArgument("only updates to Labels are allowed")
+            if operation.version != payload.meta.version:
+                raise OutOfSequence("update out of sequence")
+            batch.put(msgspec.structs.replace(payload, spec=msgspec.structs.replace(payload.spec, labels=given.labels)))
+
+        await self._update(change)
+
+    async def remove(self, operation: ops.RemovePayload) -> None:
+        def change(batch: Batch) -> None:
+            payload = find(batch.view, operation.kind, operation.ref)
+            users = [service.spec.name for service in batch.view.all(Service) if payload.id in used_by(service.spec)]
+            if users:
+                noun = "service" if len(users) == 1 else "services"
+                raise InvalidArgument(
+                    f"{operation.kind} '{payload.spec.name}' is in use by the following {noun}: {', '.join(users)}"
+                )
+            batch.delete(payload)
+
+        await self._update(change)
+
+
+def check(kind: Kind, spec: PayloadSpec) -> None:
+    """Check a new payload. Raises InvalidArgument, never with any of the data."""
+    if not spec.name:
+        raise InvalidArgument("name must be provided")
+    if len(spec.name) > NAME_LENGTH_MAX or not _NAME.fullmatch(spec.name):
+        raise InvalidArgument(
+            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the "
+            "start and end character must be [a-zA-Z0-9]"
+        )
+    if not 0 < len(spec.data) < DATA_BYTES[kind]:
+        raise InvalidArgument(f"{kind} data must be larger than 0 and less than {DATA_BYTES[kind]} bytes")
+    if spec.templating is not None and spec.templating.name != "golang":
+        raise InvalidArgument(f'Templating: unrecognized template type "{spec.templating.name}": only golang is known')
+    check_labels(spec)
+
+
+def check_labels(spec: PayloadSpec) -> None:
+    """Raises InvalidArgument for labels too long for a transaction beside the data."""
+    if sum(len(text.encode()) for text in chain(*spec.labels.items())) > LABEL_BYTES_MAX:
+        raise InvalidArgument(f"Labels: at most {LABEL_BYTES_MAX} bytes")
+
+
+def find(view: View, kind: Kind, ref: str) -> Secret | Config:
+    """By id, name or unique prefix of an id. Raises NotFound, InvalidArgument (ambiguous)."""
+    exact = view.payload(kind, ref) or view.payload_named(kind, ref)
+    return exact or by_prefix(kind, view.payloads(kind), ref)
+
+
+def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequence[Secret | Config]:
+    """Payloads with any of the given ids, names or prefixes of them, and with all given labels."""
+    ids, names, prefixes = (filters.get(name, ()) for name in ("id", "names", "name"))
+    wanted = [label.partition("=") for label in filters.get("label", ())]
+
+    def chosen(payload: Secret | Config) -> bool:
+        name, labels = payload.spec.name, payload.spec.labels
+        if not all(key in labels and (not equals or labels[key] == value) for key, equals, value in wanted):
+            return False
+        if not (ids or names or prefixes):
+            return True
+        return payload.id.startswith(tuple(ids)) or name in names or name.startswith(tuple(prefixes))
+
+    return [payload for payload in view.payloads(kind) if chosen(payload)]
+
+
+# --- their services --------------------------------------------------------------------------------------------------
+
+
+def used_by(spec: ServiceSpec) -> set[str]:
+    """The ids of the secrets and configs of a service's containers."""
+    container = spec.task_template.container_spec
+    return {each.secret_id for each in container.secrets} | {each.config_id for each in container.configs}
+
+
+def check_references(view: View, spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for an unknown secret or config, an impossible file or an unknown placeholder;
+    NotSupported for a config other than a file."""
+    container = spec.task_template.container_spec
+    templates.container(container, templates.names(labels=spec.labels))
+    for config in container.configs:
+        if config.runtime is not None:
+            raise NotSupported("ContainerSpec.Configs.Runtime: configs are files of the container only")
+        if config.file is None:
+            raise InvalidArgument("invalid Config: either File or Runtime should be set")
+    _check_files("secret", container)
+    _check_files("config", container)
+    _check_there(view, "secret", [(each.secret_id, each.secret_name) for each in container.secrets])
+    _check_there(view, "config", [(each.config_id, each.config_name) for each in container.configs])
+
+
+def _check_files(kind: Kind, container: ContainerSpec) -> None:
+    taken: dict[str, str] = {}
+    references: Sequence[SecretReference | ConfigReference]
+    references = container.secrets if kind == "secret" else container.configs
+    for reference in references:
+        named = _named(reference)
+        if not all(named):
+            raise InvalidArgument(f"malformed {kind} reference")
+        if reference.file is None:
+            raise InvalidArgument(f"malformed {kind} reference, no target provided")
+        target = reference.file
+        if not target.name or "\0" in target.name:
+            raise InvalidArgument(f"malformed file {kind} reference, invalid target file name provided")
+        for field, value in (("UID", target.uid), ("GID", target.gid)):
+            if value and not (value.isascii() and value.isdecimal() and int(value) < 2**32 - 1):
+                raise InvalidArgument(f'{kind} {named[1]}: File.{field} "{value}" is no number of a user or group')
+        if target.name in taken:
+            raise InvalidArgument(
+                f"{kind} references '{taken[target.name]}' and '{named[1]}' have a conflicting target: '{target.name}'"
+            )
+        taken[target.name] = named[1]
+
+
+def _named(reference: SecretReference | ConfigReference) -> tuple[str, str]:
+    """Id and name."""
+    if isinstance(reference, SecretReference):
+        return reference.secret_id, reference.secret_name
+    return reference.config_id, reference.config_name
+
+
+def _check_there(view: View, kind: Kind, references: Sequence[tuple[str, str]]) -> None:
+    """Id and name must match: a user with a certain secret in mind must not get another."""
+    missing = []
+    for payload_id, name in references:
+        payload = view.payload(kind, payload_id)
+        if payload is None or payload.spec.name != name:
+            missing.append(name)
+    if missing:
+        noun = kind if len(missing) == 1 else f"{kind}s"
+        raise InvalidArgument(f"{noun} not found: {', '.join(missing)}")

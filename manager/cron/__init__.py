@@ -1,0 +1,1 @@
+"""Cron jobs: services that run on a schedule, and the iterations of jobs."""

@@ -1,0 +1,127 @@
+"""A node's stream of assignments: the sent state, and the messages from there to the store's state.
+
+Every message after the first is an increment. A long increment is split, and only its last part carries the index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.types.dispatch import AssignmentsMessage
+from api.types.objects import Node, NodeState, Task, TaskState
+from api.types.secret import Payload
+from manager.dispatcher.assignments import difference, wanted
+from manager.dispatcher.draining import Draining
+from manager.dispatcher.networks import Needs, NetworkTruth, NodeNetworks, network_difference
+from manager.dispatcher.secrets import difference as payload_difference
+from manager.dispatcher.secrets import needed
+from manager.store.view import View
+
+TASKS_PER_MESSAGE = 500
+"""Keeps an assignments message below the RPC's size limit."""
+
+
+class Orders:
+    """The sent state of a session's node."""
+
+    def __init__(self, node_id: str, truth: NetworkTruth, draining: Draining) -> None:
+        self._node_id = node_id
+        self._truth = truth
+        self._draining = draining
+        self._tasks: dict[str, Task] = {}
+        self._networks = NodeNetworks()
+        self._needs: Needs | None = None
+        """The sources of `_networks`."""
+        self._payloads: frozenset[str] = frozenset()
+        """Ids of the node's secrets and configs."""
+        self._sequence = 0
+        self.held = False
+        """Some order waits for other nodes: look again soon."""
+
+    def complete(self, view: View, now_s: float) -> AssignmentsMessage:
+        """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
+        an order to stop from an earlier stream ignores this."""
+        tasks = wanted(view.tasks_on_node(self._node_id))
+        self._tasks = {task_id: _still_running(task) for task_id, task in tasks.items()}
+        self._tasks = self._unheld(tasks, view, now_s)
+        self._derive_networks(view)
+        payloads, _ = self._new_payloads(view)
+        return AssignmentsMessage(
+            complete=True,
+            sequence=self._sequence,
+            index=view.index,
+            update_tasks=list(self._tasks.values()),
+            update_networks=list(self._networks.networks.values()),
+            update_services=list(self._networks.services.values()),
+            update_payloads=payloads,
+        )
+
+    def next(self, view: View, now_s: float) -> list[AssignmentsMessage]:
+        """The messages that bring the node up to the view; none for an up-to-date node."""
+        now = self._unheld(wanted(view.tasks_on_node(self._node_id)), view, now_s)
+        update, remove = difference(self._tasks, now)
+        self._tasks = now
+        before = self._networks
+        self._derive_networks(view)
+        changed, gone, services, gone_services = network_difference(before, self._networks)
+        payloads, gone_payloads = self._new_payloads(view)
+        messages: list[AssignmentsMessage] = []
+        while update or remove or changed or gone or services or gone_services or payloads or gone_payloads:
+            self._sequence += 1
+            last = len(update) <= TASKS_PER_MESSAGE and len(services) <= TASKS_PER_MESSAGE
+            messages.append(
+                AssignmentsMessage(
+                    complete=False,
+                    sequence=self._sequence,
+                    index=view.index if last else 0,
+                    update_tasks=update[:TASKS_PER_MESSAGE],
+                    remove_tasks=remove,
+                    update_networks=changed,
+                    remove_networks=gone,
+                    update_services=services[:TASKS_PER_MESSAGE],
+                    remove_services=gone_services,
+                    update_payloads=payloads,
+                    remove_payloads=gone_payloads,
+                )
+            )
+            update, services = update[TASKS_PER_MESSAGE:], services[TASKS_PER_MESSAGE:]
+            remove, changed, gone, gone_services, payloads, gone_payloads = [], [], [], [], [], []
+        return messages
+
+    def _new_payloads(self, view: View) -> tuple[list[Payload], list[str]]:
+        """The secrets and configs needed by the node's tasks and missing on the node, and the ids of payloads no longer
+        needed. They count as sent from here on."""
+        now = needed(self._tasks.values(), view)
+        changes = payload_difference(self._payloads, now)
+        self._payloads = frozenset(now)
+        return changes
+
+    def _derive_networks(self, view: View) -> None:
+        needs = self._truth.needs(view, self._node_id)
+        if needs != self._needs:
+            self._networks, self._needs = self._truth.wanted(view, needs), needs
+
+    def _unheld(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
+        """The wanted tasks. If an order to stop has to wait, the node keeps the task as sent before."""
+        self.held = False
+        for task_id, task in now.items():
+            before = self._tasks.get(task_id)
+            if self._draining.holds(before, task, now_s, _up(view)):
+                assert before is not None
+                now[task_id] = before
+                self.held = True
+        return now
+
+
+def _up(view: View) -> Iterator[str]:
+    """The present nodes. A generator, because hardly any order needs them."""
+    for node in view.all(Node):
+        if node.status.state is NodeState.READY:
+            yield node.id
+
+
+def _still_running(task: Task) -> Task:
+    """The task before its order to stop."""
+    return replace(task, desired_state=min(task.desired_state, TaskState.RUNNING))

@@ -1,0 +1,432 @@
+"""The dispatcher's shell: the RPC handlers for agents, and the loop that marks silent nodes down.
+
+Only the leader serves: elsewhere every call fails Unavailable and names the leader, so agents move on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Collection, Iterable
+from typing import Any
+
+import msgspec
+
+from api import errors
+from api.rpc.methods import Method
+from api.rpc.server import Handler, Peer
+from api.rpc.swarm_methods import (
+    DISPATCHER_ASSIGNMENTS,
+    DISPATCHER_HEARTBEAT,
+    DISPATCHER_SESSION,
+    DISPATCHER_UPDATE_STATUS,
+    NODES,
+)
+from api.types.dispatch import (
+    AssignmentsMessage,
+    AssignmentsRequest,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    ManagerPeer,
+    SessionMessage,
+    SessionRequest,
+    UpdateTaskStatusRequest,
+    UpdateTaskStatusResponse,
+)
+from api.types.objects import Node, NodeDescription, NodeState, NodeStatus
+from api.types.usage import TaskUse
+from base.clock import NS
+from ca.rotation import trusted
+from manager.cluster.roles import role_now
+from manager.dispatcher.assignmentset import Orders
+from manager.dispatcher.chunks import parts
+from manager.dispatcher.clones import Clones
+from manager.dispatcher.draining import POLL_S, Draining
+from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
+from manager.dispatcher.logs import LogBroker
+from manager.dispatcher.metrics import Figures
+from manager.dispatcher.networks import NetworkTruth
+from manager.dispatcher.sessions import Session, Sessions
+from manager.dispatcher.statuses import StatusWriter
+from manager.dispatcher.tunnelrequests import Summons
+from manager.dispatcher.wakeups import Signals
+from manager.operations import GetUses, Uses
+from manager.store.memory import Change
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+from manager.store.watch import Changes, Watch
+
+log = logging.getLogger(__name__)
+
+CHECK_S = 0.5
+"""How often heartbeats are judged."""
+
+
+NETWORK_TABLES = frozenset({"tasks", "services", "networks", "nodes", "guests"})
+"""The sources of a node's networks."""
+SWARM_TABLES = frozenset({"nodes", "clusters"})
+"""The sources of all nodes' knowledge about the swarm."""
+
+
+class Dispatcher:
+    """Lives as long as its manager; `run` lasts for a term as leader."""
+
+    def __init__(
+        self, store: Store, not_leader: Callable[[], errors.Unavailable], rival_addr: Callable[[], str] = str
+    ) -> None:
+        """`rival_addr`: the leader of the old swarm, if this swarm was forced beside it."""
+        self._rival_addr = rival_addr
+        self._store = store
+        self._not_leader = not_leader
+        self.figures = Figures()
+        self._sessions = Sessions()
+        self._clones = Clones()
+        self._liveness = Liveness()
+        self._statuses = StatusWriter(store, self.figures.delays)
+        self._draining = Draining(store.clock.monotonic())
+        self._truth = NetworkTruth()
+        self._changes: Watch | None = None
+        self._streams = Signals()
+        self._told = Signals()
+        self._facts = SessionMessage(session_id="")
+        """The common part of all nodes' session messages."""
+        self._serving = False
+        self._measured: frozenset[str] = frozenset()
+        self.logs = LogBroker(store, self._sessions, self._told.wake, self._require_leader)
+        self.summons = Summons(self._sessions, self._told.wake, store.clock.monotonic)
+
+    def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
+        """For `api.rpc.server.service`."""
+        return {
+            DISPATCHER_SESSION: (NODES, self.session),
+            DISPATCHER_HEARTBEAT: (NODES, self.heartbeat),
+            DISPATCHER_UPDATE_STATUS: (NODES, self.update_status),
+            DISPATCHER_ASSIGNMENTS: (NODES, self.assignments),
+            **self.logs.handlers(),
+        }
+
+    async def run(self) -> None:
+        """Serve until cancelled; then every session ends, and its node looks for the next leader."""
+        self._clones = Clones()
+        self._liveness = Liveness()
+        self._statuses = StatusWriter(self._store, self.figures.delays)
+        self._draining = Draining(self._store.clock.monotonic())
+        self._truth = NetworkTruth()
+        async with self._store.watch(NETWORK_TABLES | SWARM_TABLES) as changes:
+            self._changes = changes
+            self._take_in(Changes((), rescan=True))
+            self._serving = True
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(self._statuses.run(), name="statuses")
+                    group.create_task(self._watch(changes), name="changes")
+                    group.create_task(self._watch_heartbeats(), name="heartbeats")
+                    group.create_task(self._watch_removals(), name="removals")
+            finally:
+                self._serving = False
+                self._changes = None
+                self._sessions.end_all(self._not_leader())
+                self.logs.end_all(self._not_leader())
+
+    def sessions(self) -> int:
+        """Number of nodes with a session."""
+        return len(self._sessions.all())
+
+    def clocks(self) -> dict[str, float]:
+        """By how many seconds each node's clock is ahead of ours; negative if behind."""
+        told = {session.node_id: session.clock_ahead_s for session in self._sessions.all()}
+        return {node_id: ahead_s for node_id, ahead_s in told.items() if ahead_s is not None}
+
+    def uses(self) -> Uses:
+        """The use of connected nodes' hosts."""
+        return {session.node_id: session.use for session in self._sessions.all() if session.use is not None}
+
+    def measure(self, service_ids: Collection[str]) -> None:
+        """From now on, have nodes tell the use of these services' tasks, and of no others."""
+        self._measured = frozenset(service_ids)
+
+    def task_uses(self) -> dict[str, TaskUse]:
+        """By task, for the services of the last `measure`."""
+        return {task_id: use for session in self._sessions.all() for task_id, use in session.tasks.items()}
+
+    def _measured_on(self, node_id: str) -> list[str]:
+        """The services to be measured there."""
+        if not self._measured:
+            return []
+        return sorted(self._measured & {task.service_id for task in self._store.view().tasks_on_node(node_id)})
+
+    async def get_uses(self, operation: GetUses) -> Uses:
+        """For managers other than the leader."""
+        return self.uses()
+
+    # --- the calls ----------------------------------------------------------------------------------------------
+
+    async def session(self, request: SessionRequest, peer: Peer) -> AsyncIterator[SessionMessage]:
+        """Register a node and keep it informed about the swarm."""
+        self._require_leader()
+        self._refuse_node_of_rival(peer.node_id)
+        session = self._open(peer, request.session_id)
+        try:
+            await self._register(peer, request.description)
+            session.check()
+            log.info("session opened node=%s session=%s", session.node_id, session.id)
+            last: SessionMessage | None = None
+            with self._told.open(peer.node_id) as signal:
+                session.attach(signal)
+                while True:
+                    self._refresh()
+                    signal.take()
+                    message = self._session_message(session)
+                    if message != last:
+                        yield message
+                        last = message
+                    session.check()
+                    await signal.wait()
+                    session.check()
+        finally:
+            session.connected = False
+            self.logs.left(session)
+            log.info("session ended node=%s session=%s", session.node_id, session.id)
+
+    async def heartbeat(self, request: HeartbeatRequest, peer: Peer) -> HeartbeatResponse:
+        """Answers with the time to the next heartbeat."""
+        self._require_leader()
+        session, now_ns = self._sessions.require(peer.node_id, request.session_id), self._store.clock.now_ns()
+        session.clock_ahead_s = (request.now_ns - now_ns) / NS if request.now_ns else None
+        session.use = request.use or session.use
+        session.tasks = request.tasks
+        self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())
+        self._draining.acknowledge(peer.node_id, request.applied_index)
+        node = self._store.view().get(Node, peer.node_id)
+        if node is not None and node.status.state is not NodeState.READY:
+            await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
+        if session.clone_addr:
+            await self._record_clone(peer.node_id, session.clone_addr)
+            session.clone_addr = ""
+        return HeartbeatResponse(
+            period_ns=self._period_ns(),
+            now_ns=self._store.clock.now_ns(),
+            measure=self._measured_on(peer.node_id),
+        )
+
+    async def update_status(self, request: UpdateTaskStatusRequest, peer: Peer) -> UpdateTaskStatusResponse:
+        """Acknowledges when the statuses are durable."""
+        self._require_leader()
+        self._sessions.require(peer.node_id, request.session_id)
+        await self._statuses.report(peer.node_id, request.updates)
+        return UpdateTaskStatusResponse()
+
+    async def assignments(self, request: AssignmentsRequest, peer: Peer) -> AsyncIterator[AssignmentsMessage]:
+        """First the node's complete assignment, then each change."""
+        self._require_leader()
+        session = self._sessions.require(peer.node_id, request.session_id)
+        with self._streams.open(peer.node_id) as signal:
+            session.attach(signal)
+            progress = self._draining.open(peer.node_id, signal)
+            try:
+                orders = Orders(peer.node_id, self._truth, self._draining)
+                self._refresh()
+                signal.take()
+                view = self._store.view()
+                message = orders.complete(view, self._store.clock.monotonic())
+                progress.looked = progress.sent = view.index
+                self.figures.assignments += 1
+                for part in parts(message):
+                    yield part
+                while True:
+                    await signal.wait(POLL_S if orders.held else None)
+                    session.check()
+                    self._refresh()
+                    if not signal.take() and not orders.held:
+                        continue
+                    view = self._store.view()
+                    messages = orders.next(view, self._store.clock.monotonic())
+                    if any(message.update_services or message.remove_services for message in messages):
+                        progress.sent = view.index
+                    progress.looked = view.index
+                    self.figures.assignments += len(messages)
+                    for message in messages:
+                        for part in parts(message):
+                            yield part
+            finally:
+                session.detach(signal)
+                self._draining.close(peer.node_id, progress)
+
+    # --- nodes --------------------------------------------------------------------------------------------------
+
+    def _open(self, peer: Peer, previous: str) -> Session:
+        """Raises Conflict for a clone of a connected node."""
+        node, current = self._store.view().get(Node, peer.node_id), self._sessions.connected(peer.node_id)
+        addr, now = host_of(peer.address), self._store.clock.monotonic()
+        if current is not None:  # a node that has moved is alive while it waits for its old connection to time out
+            self._liveness.heard(peer.node_id, now, self._period_s())
+        clone_addr = self._clones.admit(node, current, addr, previous, now) if node is not None else ""
+        session = self._sessions.open(peer.node_id, addr, previous)
+        session.clone_addr = clone_addr
+        return session
+
+    async def _record_clone(self, node_id: str, addr: str) -> None:
+        """An empty address clears the record."""
+
+        def change(batch: Batch) -> None:
+            node = batch.view.get(Node, node_id)
+            if node is not None and node.clone_addr != addr:
+                batch.put(msgspec.structs.replace(node, clone_addr=addr))
+
+        node = self._store.view().get(Node, node_id)
+        if node is None or bool(node.clone_addr) == bool(addr):
+            return  # of several clones, the first stands for all
+        if addr:
+            log.warning("node is cloned node=%s addr=%s clone=%s", node_id, node.status.addr, addr)
+        await self._store.update(Component.DISPATCHER, change)
+
+    def _refuse_node_of_rival(self, node_id: str) -> None:
+        """A node that is down here works for the old swarm: a session would replace its tasks."""
+        node = self._store.view().get(Node, node_id)
+        if node is not None and node.status.state is NodeState.DOWN and (rival := self._rival_addr()):
+            raise errors.Unavailable(f"this manager forced a new cluster, but the node's swarm has a leader at {rival}")
+
+    async def _register(self, peer: Peer, description: NodeDescription) -> None:
+        self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())
+        addr = host_of(peer.address)
+
+        def change(batch: Batch) -> None:
+            node = batch.view.get(Node, peer.node_id)
+            if node is None:
+                raise errors.Forbidden(f"node {peer.node_id} is not part of the swarm")
+            status = NodeStatus(state=NodeState.READY, addr=addr or node.status.addr)
+            new = msgspec.structs.replace(node, description=description, status=status)
+            if node.clone_addr == addr != node.status.addr:  # the first host is gone, and its clone takes over
+                new = msgspec.structs.replace(new, clone_addr="")
+            if new != node:
+                batch.put(new)
+
+        await self._store.update(Component.DISPATCHER, change)
+
+    async def _watch(self, changes: Watch) -> None:
+        """Wake the streams concerned by a change. This also keeps `_truth` in step with the store while no stream
+        looks."""
+        while True:
+            self._take_in(await changes.next())
+
+    def _refresh(self) -> None:
+        """Take in the queued changes. Each stream does so before its look at the store, for two reasons: its networks
+        must be as new as its view, and a stream without a signal counts as up to date."""
+        if self._changes is not None:
+            self._take_in(self._changes.take())
+
+    def _take_in(self, batch: Changes) -> None:
+        if not batch.rescan and not batch.changes:
+            return
+        self.logs.follow(batch)
+        view, version = self._store.view(), self._truth.version
+        networking = [change for change in batch.changes if change.table in NETWORK_TABLES]
+        self._truth.refresh(view, None if batch.rescan else networking)
+        if self._truth.version != version:
+            self._streams.wake_all()
+        else:
+            self._streams.wake(concerned(batch.changes))
+        changed = [change for change in batch.changes if change.table in SWARM_TABLES]
+        if not batch.rescan and not changed:
+            return
+        facts = self._swarm_facts()
+        if batch.rescan or facts != self._facts:
+            self._facts = facts
+            self._told.wake_all()
+        else:
+            self._told.wake(change.id for change in changed if change.table == "nodes")
+
+    async def _watch_heartbeats(self) -> None:
+        while True:
+            now = self._store.clock.monotonic()
+            alive = [node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY]
+            for node_id in self._liveness.overdue(alive, now, self._period_s()):
+                log.warning("node down node=%s reason=heartbeat", node_id)
+                await self._set_state(node_id, NodeState.DOWN, "heartbeat failure", "")
+                self._liveness.forget(node_id)
+                self._sessions.end(node_id, errors.NotFound("invalid session: heartbeats were missed"))
+            for node in self._store.view().all(Node):
+                if node.clone_addr and self._clones.gone(node.id, now):
+                    await self._record_clone(node.id, "")
+            await asyncio.sleep(CHECK_S)
+
+    async def _watch_removals(self) -> None:
+        async with self._store.watch(("nodes",)) as watch:
+            while True:
+                for change in (await watch.next()).changes:
+                    if change.new is None:
+                        self._liveness.forget(change.id)
+                        self._sessions.end(change.id, errors.Forbidden(f"node {change.id} was removed from the swarm"))
+
+    async def _set_state(self, node_id: str, state: NodeState, message: str, addr: str) -> None:
+        def change(batch: Batch) -> None:
+            node = batch.view.get(Node, node_id)
+            if node is None or node.status.state is state:
+                return
+            status = NodeStatus(state=state, message=message, addr=addr or node.status.addr)
+            batch.put(msgspec.structs.replace(node, status=status))
+
+        await self._store.update(Component.DISPATCHER, change)
+
+    # --- session messages ---------------------------------------------------------------------------------------
+
+    def _session_message(self, session: Session) -> SessionMessage:
+        node = self._store.view().get(Node, session.node_id)
+        role = role_now(node) if node is not None else "worker"
+        return msgspec.structs.replace(
+            self._facts,
+            session_id=session.id,
+            role=role,
+            logs=self.logs.orders(session),
+            visits=self.summons.orders(session.node_id),
+        )
+
+    def _swarm_facts(self) -> SessionMessage:
+        view = self._store.view()
+        cluster = view.cluster()
+        return SessionMessage(
+            session_id="",
+            managers=managers_of(view),
+            root_ca_pem=trusted(cluster) if cluster is not None else b"",
+            heartbeat_period_ns=self._period_ns(),
+        )
+
+    def _period_ns(self) -> int:
+        cluster = self._store.view().cluster()
+        return (cluster.spec.dispatcher.heartbeat_period if cluster is not None else 0) or DEFAULT_PERIOD_NS
+
+    def _period_s(self) -> float:
+        return self._period_ns() / NS
+
+    def _require_leader(self) -> None:
+        if not self._serving:
+            raise self._not_leader()
+
+
+def concerned(changes: Iterable[Change]) -> set[str]:
+    """The nodes with possible news: changed nodes, and the old and new nodes of changed tasks and guests."""
+    found = {change.id for change in changes if change.table == "nodes"}
+    for change in changes:
+        if change.table == "tasks":
+            found |= {task.node_id for task in (change.old, change.new) if task is not None and task.node_id}
+        if change.table == "guests":
+            found |= {guest.node_id for guest in (change.old, change.new) if guest is not None}
+    return found
+
+
+def managers_of(view: View) -> list[ManagerPeer]:
+    """Where the managers can be reached."""
+    return [
+        ManagerPeer(node_id=node.id, addr=node.manager_status.addr)
+        for node in view.all(Node)
+        if node.manager_status is not None and node.manager_status.addr
+    ]
+
+
+def host_of(address: str) -> str:
+    """The host of a gRPC peer address: `ipv4:10.0.0.2:41234` -> `10.0.0.2`; empty for anything but an IP address."""
+    family, _, rest = address.partition(":")
+    if family not in ("ipv4", "ipv6"):
+        return ""
+    return rest.rpartition(":")[0].replace("%5B", "").replace("%5D", "").strip("[]")

@@ -1,0 +1,16 @@
+"""Figures of a dispatcher's work."""
+
+from __future__ import annotations
+
+import msgspec
+
+from base.histogram import Durations
+
+
+class Figures(msgspec.Struct):
+    """Over all terms of this manager as leader."""
+
+    assignments: int = 0
+    """Messages with assignments."""
+    delays: Durations = msgspec.field(default_factory=Durations)
+    """From the making of a task to its run."""

@@ -1,0 +1,37 @@
+"""Orders to nodes to call a manager, for a client on his way to a container there. Orders go with the next message of
+the node's session, and are forgotten soon after."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from api.errors import Unavailable
+from api.types.tunnel import VisitOrder
+from manager.dispatcher.sessions import Sessions
+from manager.operations import Summon
+
+KEPT_S = 15.0
+
+
+class Summons:
+    """The orders of this manager's term as leader."""
+
+    def __init__(self, sessions: Sessions, wake: Callable[[Iterable[str]], None], now: Callable[[], float]) -> None:
+        """`wake`: have these nodes' session messages looked at again."""
+        self._sessions = sessions
+        self._wake = wake
+        self._now = now
+        self._orders: list[tuple[float, Summon]] = []
+
+    async def summon(self, operation: Summon) -> None:
+        """Raises Unavailable when the node has no session."""
+        if not self._sessions.has(operation.node_id):
+            raise Unavailable(f"node {operation.node_id} is not connected")
+        since = self._now() - KEPT_S
+        self._orders = [each for each in self._orders if each[0] > since]
+        self._orders.append((self._now(), operation))
+        self._wake([operation.node_id])
+
+    def orders(self, node_id: str) -> list[VisitOrder]:
+        since = self._now() - KEPT_S
+        return [order.order for at, order in self._orders if at > since and order.node_id == node_id]

@@ -1,0 +1,145 @@
+"""A swarm's changes as events: each manager tells the listeners of its engine."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from api.types.objects import Node, Service, SwarmNetwork
+from manager.overview.nodehealth import Silent
+from manager.store.memory import Change
+from manager.store.store import Store
+from manager.store.view import View
+from raft.core.messages import NOBODY
+from raft.status import LeadershipChange
+
+KINDS = {"services": "service", "nodes": "node", "networks": "network", "secrets": "secret", "configs": "config"}
+Tell = Callable[[str, str, str, Mapping[str, str]], None]
+"""Kind, action, id and attributes of an event."""
+
+
+async def tell_changes(store: Store, tell: Tell) -> None:
+    """Tell the changes from now on, until cancelled; also missed changes, found in a snapshot."""
+    async with store.watch(KINDS) as watch:
+        known = _objects(store.view())
+        while True:
+            batch = await watch.next()
+            changes: Iterable[Change] = batch.changes
+            if batch.rescan:
+                changes = missed(known, _objects(store.view()), store.view().index)
+            for change in changes:
+                if change.new is None:
+                    known.pop((change.table, change.id), None)
+                else:
+                    known[change.table, change.id] = change.new
+                if is_news(change):
+                    tell(KINDS[change.table], action_of(change), change.id, attributes_of(change))
+
+
+async def tell_leaders(leaderships: AsyncIterator[LeadershipChange], store: Store, tell: Tell) -> None:
+    """The store does not know the leading manager; a change of the leader is an update of both nodes."""
+    leader = NOBODY
+    async for change in leaderships:
+        if change.leader_id in (NOBODY, leader):
+            continue
+        before, leader = leader, change.leader_id
+        if before == NOBODY:
+            continue  # the leader at our arrival is no news
+        by_raft_id = {node.manager_status.raft_id: node for node in store.view().all(Node) if node.manager_status}
+        for raft_id, leads in ((before, False), (leader, True)):
+            if (node := by_raft_id.get(raft_id)) is not None:
+                told = {"name": _name(node), "leader.old": str(not leads).lower(), "leader.new": str(leads).lower()}
+                tell("node", "update", node.id, told)
+
+
+async def tell_reachability(silences: AsyncIterator[Silent], store: Store, tell: Tell) -> None:
+    """Managers gone and back: the leader's connections to them tell, and the store knows nothing of these."""
+    before: Silent | None = None
+    async for now in silences:
+        if before is not None:
+            for node_id in sorted(before ^ now):
+                if (node := store.view().get(Node, node_id)) is not None:
+                    words = ("unreachable", "reachable") if node_id in before else ("reachable", "unreachable")
+                    told = {"name": _name(node), "reachability.old": words[0], "reachability.new": words[1]}
+                    tell("node", "update", node_id, told)
+        before = now
+
+
+def _objects(view: View) -> dict[tuple[str, str], Any]:
+    """All objects with events, by table and id."""
+    tables: dict[str, Sequence[Any]] = {
+        "services": view.all(Service),
+        "nodes": view.all(Node),
+        "networks": view.all(SwarmNetwork),
+        "secrets": view.payloads("secret"),
+        "configs": view.payloads("config"),
+    }
+    return {(table, item.id): item for table, items in tables.items() for item in items}
+
+
+def missed(known: Mapping[tuple[str, str], Any], now: Mapping[tuple[str, str], Any], index: int) -> list[Change]:
+    """The changes in between; several changes of the same object are a single change. Pure."""
+    gone = [Change(index, *key, old, None) for key, old in known.items() if key not in now]
+    return gone + [
+        Change(index, *key, known.get(key), new)
+        for key, new in now.items()
+        if key not in known or known[key].meta.version != new.meta.version
+    ]
+
+
+def is_news(change: Change) -> bool:
+    """Whether a change is told. An exception: a service without ports and addresses gets its empty endpoint."""
+    old, new = change.old, change.new
+    if not isinstance(old, Service) or not isinstance(new, Service) or old.endpoint is not None or new.endpoint is None:
+        return True
+    if new.endpoint.ports or new.endpoint.virtual_ips:
+        return True
+    return new != msgspec.structs.replace(old, meta=new.meta, endpoint=new.endpoint)
+
+
+def action_of(change: Change) -> str:
+    if change.old is None:
+        return "create"
+    return "remove" if change.new is None else "update"
+
+
+def attributes_of(change: Change) -> dict[str, str]:
+    """The object's name, and for an update the fields of interest, before and after."""
+    now = change.new if change.new is not None else change.old
+    found = {"name": _name(now)}
+    if change.old is None or change.new is None:
+        return found
+    before, after = _watched(change.old), _watched(change.new)
+    for key in after:
+        if before[key] != after[key]:
+            found |= {f"{key}.{when}": text for when, text in (("old", before[key]), ("new", after[key])) if text}
+    if isinstance(now, Service) and now.last_scaling not in (None, change.old.last_scaling):
+        found["reason"] = now.last_scaling.reason
+    return found
+
+
+def _name(item: Any) -> str:
+    if isinstance(item, Node):
+        return item.description.hostname if item.description is not None else ""
+    name: str = item.spec.name
+    return name
+
+
+def _watched(item: Any) -> dict[str, str]:
+    if isinstance(item, Service):
+        replicated = item.spec.mode.replicated
+        status = item.update_status
+        return {
+            "image": item.spec.task_template.container_spec.image,
+            "replicas": str(replicated.replicas) if replicated is not None else "",
+            "updatestate": status.state if status is not None else "",
+        }
+    if isinstance(item, Node):
+        return {
+            "availability": item.spec.availability or "active",
+            "role": item.spec.role or "worker",
+            "state": item.status.state.value,
+        }
+    return {}

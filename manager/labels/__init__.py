@@ -1,0 +1,1 @@
+"""The `shoal.*` service labels, which configure what Docker's API has no field for."""

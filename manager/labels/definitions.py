@@ -1,0 +1,61 @@
+"""Labels for wishes without a field in the API. Pure. Read by the loops, checked by the control API."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from api.errors import InvalidArgument
+from api.wire import publishing
+
+REBALANCE: Final = "shoal.rebalance"
+"""On a service, or on the swarm for all services: the number of a service's tasks that may move in a minute, to even
+out the load. Without the label, or with 0, no task moves."""
+
+MESH: Final = "shoal.mesh"
+"""On a service: `local` keeps the routing mesh to tasks of the node that took the connection; `proxy` begins each TCP
+connection with a PROXY protocol header with the client's address."""
+LOCAL: Final = "local"
+PROXY: Final = "proxy"
+
+
+FOLLOW: Final = "shoal.follow"
+"""On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or the
+name of the replaced payload."""
+
+
+VOLUMES: Final = "shoal.volumes"
+"""On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
+and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks."""
+STAY: Final = "stay"
+PREFER: Final = "prefer"
+
+
+def check_volumes(labels: Mapping[str, str]) -> None:
+    """Raises InvalidArgument for an unknown word."""
+    text = labels.get(VOLUMES)
+    if text not in (None, STAY, PREFER):
+        raise InvalidArgument(f"label {VOLUMES}: {text!r} is neither {STAY} nor {PREFER}")
+
+
+def moves_a_minute(labels: Mapping[str, str]) -> int | None:
+    """The label's value; None without the label. Raises InvalidArgument for anything but a whole number."""
+    text = labels.get(REBALANCE)
+    if text is None:
+        return None
+    if not (text.isascii() and text.isdigit() and len(text) < 7):
+        raise InvalidArgument(f"label {REBALANCE}: {text!r} is not a number of moves per minute")
+    return int(text)
+
+
+def check_mesh(labels: Mapping[str, str]) -> None:
+    """Raises InvalidArgument for an unknown way to publish ports, and for a port that would answer nowhere."""
+    text = labels.get(MESH)
+    if text not in (None, LOCAL, PROXY):
+        raise InvalidArgument(f"label {MESH}: {text!r} is neither {LOCAL} nor {PROXY}")
+    for port, value in publishing.wanted(labels).items():
+        if text == LOCAL and publishing.only_ipv6(value):
+            raise InvalidArgument(
+                f"label {MESH}: {LOCAL}: tasks can't see clients' IPv6 addresses, so port {port} would not answer "
+                f"at {value}: {PROXY} names the clients"
+            )

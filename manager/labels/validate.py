@@ -1,0 +1,53 @@
+"""The labels by which services have what Docker's API has no field for. Pure.
+
+Each has a module that reads it. An entry here has it checked when a service is created or updated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from api.types.levels import Need
+from api.types.swarm import ServiceSpec
+from api.wire import publishing, runoptions
+from manager.autoscaler import decide as autoscaling
+from manager.cron import schedule as cron
+from manager.labels import canary, dependson
+from manager.labels.definitions import MESH, REBALANCE, VOLUMES, check_mesh, check_volumes, moves_a_minute
+
+
+class ServiceLabel(NamedTuple):
+    name: str
+    """Or the beginning of several names."""
+    check: Callable[[ServiceSpec], object]
+    """Raises InvalidArgument, with what would be right."""
+    level: int = 0
+    """Of the first release whose managers know the label (api.types.levels)."""
+
+
+SERVICE_LABELS: Final = (
+    ServiceLabel(REBALANCE, lambda spec: moves_a_minute(spec.labels)),
+    ServiceLabel(MESH, lambda spec: check_mesh(spec.labels)),
+    ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
+    ServiceLabel(dependson.AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
+    ServiceLabel(canary.CANARY, lambda spec: canary.check_canary(spec.labels), level=2),
+    ServiceLabel(cron.SCHEDULE, cron.check_timetable, level=2),
+    ServiceLabel(autoscaling.SCALE, autoscaling.check_scale, level=2),
+    ServiceLabel(publishing.PREFIX, publishing.check, level=2),
+    ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
+)
+
+
+def check_labels(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for a wrong value."""
+    for label in SERVICE_LABELS:
+        label.check(spec)
+
+
+def needed(labels: Mapping[str, str]) -> Need:
+    """The level of managers that the labels of a service need."""
+    found = [
+        Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
+    ]
+    return max(found, default=Need())

@@ -1,0 +1,63 @@
+"""Tasks whose data is on their node's own disk, and those that have left it behind. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from api.types.mountsharing import writable_local_volumes
+from api.types.objects import Task, TaskState
+from base.clock import NS
+from manager.labels.definitions import VOLUMES
+
+EXPECTED_MOVE_NS: Final = 60 * 60 * NS
+"""For this long, a move is reported although the service's `shoal.volumes` label allowed it."""
+
+
+class Move(NamedTuple):
+    """A task has started without the volumes of an earlier task of its slot."""
+
+    task: Task
+    from_node: str
+    volumes: list[str]
+
+
+def local_volumes(task: Task) -> list[str]:
+    """The named volumes on the task's node that its successor would need, the read-only ones too."""
+    return writable_local_volumes(replace(mount, read_only=False) for mount in task.spec.container_spec.mounts)
+
+
+def services_with_data(tasks: Iterable[Task]) -> list[str]:
+    """The names of the replicated services that have local volumes through these tasks."""
+    return sorted({task.service_name for task in tasks if _can_move(task) and local_volumes(task)})
+
+
+def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> Iterator[Move]:
+    """At most one for each slot of a service, as far as the task history goes back.
+
+    Args:
+        labelled: the service has the label `shoal.volumes` now. Its user knows of the risk, so only a recent move that
+            happened in spite of the label counts.
+        now: None to count such a move whatever its age.
+    """
+    slots: dict[int, list[Task]] = {}
+    for task in tasks:
+        if _can_move(task) and task.status.ran_at and task.spec.container_spec.mounts:
+            slots.setdefault(task.slot, []).append(task)
+    for _, slot in sorted(slots.items()):
+        newest, *earlier = sorted(slot, key=lambda task: task.meta.created_at, reverse=True)
+        if labelled:
+            recent = now is None or now - newest.meta.created_at < EXPECTED_MOVE_NS
+            earlier = earlier[:1] if recent and VOLUMES in newest.labels else []
+        volumes = local_volumes(newest)
+        for before in earlier:
+            if before.node_id != newest.node_id and (left := [v for v in local_volumes(before) if v in volumes]):
+                yield Move(newest, before.node_id, left)
+                break
+
+
+def _can_move(task: Task) -> bool:
+    """A global service's task belongs to its node, and a job's task has no successor that needs its data."""
+    return task.slot > 0 and task.job_iteration is None and task.desired_state is not TaskState.REMOVE

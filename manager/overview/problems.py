@@ -1,0 +1,351 @@
+"""What is wrong with a swarm, in short sentences: the same for the live page, `shoald doctor` and metrics. Pure.
+
+Whatever only takes its time is no trouble: a start, a download of an image, a step of an update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+from cryptography import x509
+
+from api.types.mountsharing import start_first_warning
+from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
+from api.types.overview import Trouble
+from api.types.usage import NodeUse
+from base.clock import NS
+from manager.controlapi.pendingreasons import span, waiting
+from manager.labels.definitions import VOLUMES
+from manager.labels.dependson import WAITING
+from manager.orchestrator.progress import progress
+from manager.overview.localvolumes import moves, services_with_data
+from manager.spec import updatestatus
+from manager.store.view import View
+
+PATIENCE_NS: Final = 20 * NS
+"""For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
+LONG_NS: Final = 10 * 60 * NS
+"""For what may take long: an image's download, a first health check, a restart delay."""
+FALLS: Final = 3
+"""A node that was lost so often within `FALLS_NS` is unsteady."""
+FALLS_NS: Final = 30 * 60 * NS
+REJOINED_NS: Final = 60 * 60 * NS
+"""For this long, a manager that had to give up its log is reported."""
+RENEWAL_SHARE: Final = 0.15
+"""Certificates are renewed long before so little of their life is left."""
+PAUSED: Final = {updatestatus.PAUSED: "update paused", updatestatus.ROLLBACK_PAUSED: "rollback paused"}
+
+
+class Split(msgspec.Struct, frozen=True):
+    """Signs of a second swarm with this swarm's identity, after `--force-new-cluster` or `shoald restore`."""
+
+    rival_addr: str = ""
+    """On the manager that was forced: the leader of the old swarm."""
+    seceded: Collection[int] = ()
+    """In the old swarm: the Raft ids of managers that were forced."""
+
+
+class Sight(msgspec.Struct, frozen=True):
+    """What the store does not tell."""
+
+    leader: str
+    """The leading manager's node; "" without a leader."""
+    silent: Collection[str] = ()
+    """Nodes whose managers are silent to the leader."""
+    uses: Mapping[str, NodeUse] = msgspec.field(default_factory=dict)
+    falls: Mapping[str, Sequence[int]] = msgspec.field(default_factory=dict)
+    """By node: the times of its losses, ns."""
+    split: Split = Split()
+
+
+def judge(view: View, services: Sequence[Service], sight: Sight, now: int) -> list[Trouble]:
+    """The troubles of the swarm, of all its nodes, and of `services`; the worst first."""
+    found = [*_leaderless(sight), *_split(view, sight.split), *_nodes(view, sight, now)]
+    return found + [trouble for each in services for trouble in of_service(view, each, now)]
+
+
+def _leaderless(sight: Sight) -> Iterator[Trouble]:
+    if not sight.leader:
+        yield Trouble(
+            about="managers",
+            what="No manager leads",
+            why="nothing can be changed until most managers are back; tasks run on",
+            cure="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
+            "reach. Only if most managers are lost for good: docker swarm init --force-new-cluster",
+        )
+
+
+def _split(view: View, split: Split) -> Iterator[Trouble]:
+    if split.rival_addr:
+        yield Trouble(
+            about="membership",
+            what=f"A new cluster was forced here, but the old swarm was still running, led from {split.rival_addr}",
+            why="there are two swarms; this one takes no nodes from the old one",
+            cure="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
+            "the old managers, then run docker swarm init --force-new-cluster here again",
+        )
+    for node in view.all(Node) if split.seceded else ():
+        if node.manager_status is not None and node.manager_status.raft_id in split.seceded:
+            yield _of_node(
+                node,
+                "membership",
+                f"Manager {_name(node)} has forced a new cluster, and runs a second swarm",
+                "this swarm has a quorum and ignores it",
+                f"docker swarm leave --force on {_name(node)}; here: docker node demote {node.id}, "
+                f"docker node rm --force {node.id}; then join it again",
+            )
+
+
+# --- nodes ------------------------------------------------------------------------------------------------------------
+
+
+def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
+    nodes = view.all(Node)
+    for node in nodes:
+        if node.status.state is not NodeState.READY:
+            yield _of_node(
+                node,
+                "nodes",
+                f"Node {_name(node)} is {node.status.state.value}",
+                node.status.message,
+                _hint_for_lost(view, node),
+            )
+    ready = [node for node in nodes if node.status.state is NodeState.READY]
+    for node in ready:
+        if node.id in sight.silent:
+            yield _of_node(
+                node,
+                "managers",
+                f"Manager {_name(node)} can't be reached",
+                "the leader does not hear it; its tasks run on",
+                "see whether its shoald hangs, and whether a firewall closes its port: shoald doctor on that node",
+            )
+        losses = [at for at in sight.falls.get(node.id, ()) if now - at < FALLS_NS]
+        if len(losses) >= FALLS:
+            yield _of_node(
+                node,
+                "nodes",
+                f"Node {_name(node)} comes and goes: lost {len(losses)} times in {span(now - losses[0])}",
+                "",
+                _hint_for_unsteady(view, node),
+            )
+        use = sight.uses.get(node.id)
+        if use is not None and use.tight:
+            yield _of_node(
+                node,
+                "disk",
+                f"The disk of {_name(node)} is {use.disk_bytes / use.disk_size:.0%} full",
+                "",
+                "docker system prune -a on that node removes what nobody uses",
+            )
+        yield from _certificate(node, now)
+        yield from _identity(node, now)
+
+
+def _hint_for_lost(view: View, node: Node) -> str:
+    if services := services_with_data(view.tasks_on_node(node.id)):
+        return f"start its shoald: it has the local volumes of {', '.join(services)}, which are empty on other nodes"
+    return f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}"
+
+
+def _hint_for_unsteady(view: View, node: Node) -> str:
+    if services := services_with_data(view.tasks_on_node(node.id)):
+        return (
+            f"look at its network and at its load. It has the local volumes of {', '.join(services)}: "
+            f"the service label {VOLUMES}=stay keeps their tasks with the data"
+        )
+    return f"look at its network and at its load; docker node update --availability drain {_name(node)} moves its tasks"
+
+
+def _identity(node: Node, now: int) -> Iterator[Trouble]:
+    """Signs of a data root that was copied, or put back."""
+    if node.clone_addr:
+        yield _of_node(
+            node,
+            "membership",
+            f"Node {_name(node)} is cloned: the hosts at {node.status.addr} and {node.clone_addr} have its identity",
+            f"the second host, at {node.clone_addr}, is refused and gets no tasks",
+            "on the copy, where docker info shows the error: docker swarm leave --force, then join it as a new node",
+        )
+    rejoined_at = node.manager_status.rejoined_at if node.manager_status is not None else 0
+    if rejoined_at and now - rejoined_at < REJOINED_NS:
+        yield _of_node(
+            node,
+            "raft",
+            f"The Raft log of {_name(node)} was rolled back, lost or damaged",
+            f"the manager set it aside and joined again {span(now - rejoined_at)} ago",
+            "nothing, if its disk was restored from a snapshot; otherwise check that disk",
+        )
+
+
+def _certificate(node: Node, now: int) -> Iterator[Trouble]:
+    begins, ends = _life(node.certificate.certificate_pem) if node.certificate.certificate_pem else (0, 0)
+    left = ends - now
+    if ends and left < RENEWAL_SHARE * (ends - begins):
+        when = f"ends in {span(left)}" if left > 0 else "has ended"
+        yield _of_node(
+            node,
+            "certificates",
+            f"The certificate of {_name(node)} {when}, and was not renewed",
+            "",
+            "the log of its shoald says why: journalctl -u shoald",
+        )
+
+
+@lru_cache(maxsize=10_000)
+def _life(certificate_pem: bytes) -> tuple[int, int]:
+    """Begin and end, ns."""
+    certificate = x509.load_pem_x509_certificate(certificate_pem)
+    times = (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
+    begins, ends = (int(each.timestamp()) * NS for each in times)
+    return begins, ends
+
+
+def _of_node(node: Node, about: str, what: str, why: str, cure: str) -> Trouble:
+    return Trouble(about=about, kind="node", id=node.id, name=_name(node), what=what, why=why, cure=cure)
+
+
+def _name(node: Node) -> str:
+    return node.description.hostname if node.description is not None else node.id
+
+
+# --- services ---------------------------------------------------------------------------------------------------------
+
+
+def of_service(view: View, service: Service, now: int) -> Iterator[Trouble]:
+    """A paused update, tasks that fail or wait, and local volumes at risk."""
+    name, tasks = service.spec.name, view.tasks_of_service(service.id)
+
+    def trouble(about: str, what: str, why: str, cure: str) -> Trouble:
+        return Trouble(about=about, kind="service", id=service.id, name=name, what=what, why=why, cure=cure)
+
+    status = service.update_status
+    if status is not None and status.state in PAUSED:
+        far = progress(service, tasks)
+        what = f"{name}: {PAUSED[status.state]}" + (f" at {far.done} of {far.of} tasks" if far is not None else "")
+        yield trouble("updates", what, status.message, f"docker service rollback {name}, or update it anew")
+    by_id = {task.id: task for task in tasks}
+    entries = waiting(tasks)
+    loops = [by_id[each.task_id] for each in entries if by_id[each.task_id].failures > 1]
+    loops += [task for task in tasks if _ends_soon(view, task, now)]
+    if loops and now - min(task.failing_since for task in loops) > PATIENCE_NS:
+        worst = max(loops, key=lambda task: task.failures)
+        last = _before(view, worst)
+        cure = next((each.cure for each in entries if each.task_id == worst.id and each.cure), "")
+        yield trouble(
+            "tasks",
+            f"{name} {_loop(worst, last, now)}",
+            last.status.err if last is not None and "non-zero exit" not in last.status.err else "",
+            cure or f"docker service logs {name} has what it said",
+        )
+    late = [each for each in entries if by_id[each.task_id].failures <= 1 and _is_late(by_id[each.task_id], each, now)]
+    if late:
+        count = "1 task" if len(late) == 1 else f"{len(late)} tasks"
+        reasons, cures = (
+            dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.cure for x in late if x.cure])
+        )
+        yield trouble("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(cures))
+    for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
+        old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
+        yield trouble(
+            "volumes",
+            f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
+            f"the data of {', '.join(move.volumes)} stayed on {old}",
+            f"if it needs that data, copy it or run the task on {old} again (a constraint does that). Then "
+            f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
+        )
+    if warning := start_first_warning(service.spec):
+        why, _, cure = warning.partition(". ")
+        yield trouble("volumes", f"{name} can run two tasks on one local volume", why, cure.removesuffix("."))
+
+
+def _name_of(view: View, node_id: str) -> str:
+    node = view.get(Node, node_id)
+    return _name(node) if node is not None else node_id
+
+
+def with_reason(view: View, task: Task, now: int) -> Task:
+    """The task as clients see it: while its predecessors fail again and again, the task says so in `status.err`.
+
+    `docker service ps` shows this field as ERROR. An error of the task's own stays: clients compare these texts.
+    """
+    status = task.status
+    again = task.failures > 1 and task.desired_state <= TaskState.RUNNING and not status.state.terminal
+    if not again or status.err or now - task.failing_since <= PATIENCE_NS:
+        return task
+    if status.state is TaskState.RUNNING and not _ends_soon(view, task, now):
+        return task
+    reason = _loop(task, _before(view, task), now)
+    return msgspec.structs.replace(task, status=msgspec.structs.replace(status, err=reason))
+
+
+def is_sound(view: View, service: Service) -> bool:
+    """Whether no trouble can arise from a service before its next change."""
+    tasks = view.tasks_of_service(service.id)
+    paused = service.update_status is not None and service.update_status.state in PAUSED
+    if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
+        return False
+    return not paused and not waiting(tasks) and not any(_runs_again(task) for task in tasks)
+
+
+def _runs_again(task: Task) -> bool:
+    """Whether a task of a slot that failed before runs, or has just ended and has no successor yet."""
+    here = task.status.state in (TaskState.RUNNING, TaskState.FAILED, TaskState.REJECTED)
+    return here and task.failures > 1 and task.desired_state <= TaskState.RUNNING
+
+
+def _ends_soon(view: View, task: Task, now: int) -> bool:
+    """Whether a running task has not yet outlived its predecessors, which ended soon after their start."""
+    if not _runs_again(task):
+        return False
+    if task.status.state.terminal:
+        return True
+    last = _before(view, task)
+    lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
+    return now - task.status.ran_at < 2 * lived + PATIENCE_NS // 4
+
+
+def _before(view: View, task: Task) -> Task | None:
+    """The task's predecessor."""
+    ended = [
+        other for other in view.tasks_of_slot(task.service_id, task.slot, task.node_id) if other.status.state.terminal
+    ]
+    return max(ended, key=lambda other: other.status.timestamp, default=None)
+
+
+def _loop(task: Task, last: Task | None, now: int) -> str:
+    """How the predecessors of a task end, and how often. `last`: the latest of them."""
+    return f"{_end(last)}, {task.failures} times in {span(now - task.failing_since)}"
+
+
+def _end(last: Task | None) -> str:
+    """How a task ended, after the name of its service."""
+    if last is None:
+        return "ended"
+    status = last.status
+    if "No such image" in status.err:
+        return f"can't get its image {last.spec.container_spec.image}"
+    if not status.ran_at and "non-zero exit" not in status.err:
+        return "can't start"
+    # What ends at once may never have been seen to run.
+    lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
+    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "at once"
+    if "unhealthy" in status.err:
+        return f"becomes unhealthy {lived}"
+    if "out of memory" in status.err:
+        return f"runs out of memory {lived}"
+    return f"exits with {status.exit_code} {lived}"
+
+
+def _is_late(task: Task, entry: Waiting, now: int) -> bool:
+    if task.status.state.terminal:  # given up
+        return True
+    if task.status.err.startswith(WAITING):  # that service has its own troubles
+        return now - entry.since > LONG_NS
+    if task.status.state is TaskState.PENDING and task.status.err:  # no node takes the task
+        return True
+    short = task.status.state <= TaskState.ASSIGNED and task.desired_state is not TaskState.READY
+    return now - entry.since > (PATIENCE_NS if short else LONG_NS)

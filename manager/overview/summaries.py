@@ -1,0 +1,122 @@
+"""The objects in the picture of a swarm (`manager/overview/watch.py`). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.types.objects import Node, Service, Task, TaskState
+from api.types.overview import NodeMark, PictureMessage, PortMark, ServiceMark, TaskMark, UseMark
+from api.types.usage import NodeUse
+from base.clock import NS
+from manager.controlapi.pendingreasons import waiting
+from manager.orchestrator.progress import progress
+from manager.spec.reservations import reservations_of
+from manager.store.memory import Change
+from manager.store.view import View
+
+STACK = "com.docker.stack.namespace"
+
+
+def changed(view: View, changes: Iterable[Change]) -> PictureMessage:
+    """The sum of the changes, each object once. `view` is the state after the changes."""
+    last = {(change.table, change.id): change for change in changes}
+    shown = {(change.table, change.id) for change in changes if change.table != "tasks" or _was_shown(change)}
+    message = PictureMessage(nodes=[], services=[], tasks=[], ended=[], gone=[])
+    for key, change in last.items():
+        new = change.new
+        if change.table != "tasks" and new is None:
+            message.gone.append(change.id)
+        elif isinstance(new, Node):
+            message.nodes.append(node_mark(new))
+        elif isinstance(new, Service):
+            message.services.append(service_mark(view, new))
+        elif isinstance(new, Task) and is_shown(new):
+            message.tasks.append(task_mark(view, new))
+        elif key in shown:
+            message.ended.append(task_mark(view, new or change.old))
+    return message
+
+
+def updating(view: View, service_ids: Iterable[str]) -> PictureMessage:
+    """The progress of these services' updates; nothing for services without an update."""
+    services = [service for each in service_ids if (service := view.get(Service, each)) is not None]
+    marks = [service_mark(view, service) for service in services if service.update_status is not None]
+    return PictureMessage(services=[mark for mark in marks if mark.update_of])
+
+
+def _was_shown(change: Change) -> bool:
+    return change.old is not None and is_shown(change.old)
+
+
+def is_shown(task: Task) -> bool:
+    """Whether the task runs, or shall run."""
+    return task.desired_state <= TaskState.RUNNING or not task.status.state.terminal
+
+
+def node_mark(node: Node) -> NodeMark:
+    known = node.description
+    return NodeMark(
+        id=node.id,
+        name=known.hostname if known is not None else "",
+        state=node.status.state.value,
+        message=node.status.message,
+        availability=node.spec.availability or "active",
+        role=node.role,
+        addr=node.status.addr,
+        nano_cpus=known.nano_cpus if known is not None else 0,
+        memory_bytes=known.memory_bytes if known is not None else 0,
+    )
+
+
+def use_mark(node_id: str, use: NodeUse) -> UseMark:
+    return UseMark(node_id, use.cpu, use.memory_bytes, use.disk_bytes, use.disk_size)
+
+
+def service_mark(view: View, service: Service) -> ServiceMark:
+    """`view`: has the service's tasks, which tell the progress of an update."""
+    spec, mode, status = service.spec, service.spec.mode, service.update_status
+    now = progress(service, view.tasks_of_service(service.id)) if status is not None else None
+    wanted = reservations_of(spec.task_template)
+    replicas = 0
+    if mode.replicated_job is not None:
+        replicas = mode.replicated_job.max_concurrent or 1
+    elif mode.replicated is not None:
+        replicas = 1 if mode.replicated.replicas is None else mode.replicated.replicas
+    return ServiceMark(
+        id=service.id,
+        name=spec.name,
+        image=spec.task_template.container_spec.image,
+        stack=spec.labels.get(STACK, ""),
+        mode=("global" if mode.on_each_node else "replicated") + ("-job" if mode.is_job else ""),
+        replicas=replicas,
+        update_state=status.state if status is not None else "",
+        update_message=status.message if status is not None else "",
+        update_done=now.done if now is not None else 0,
+        update_of=now.of if now is not None else 0,
+        nano_cpus=wanted.nano_cpus,
+        memory_bytes=wanted.memory_bytes,
+        ports=[
+            PortMark(port.published_port, port.target_port, port.protocol, port.publish_mode)
+            for port in (service.endpoint.ports if service.endpoint is not None else ())
+            if port.published_port
+        ],
+    )
+
+
+def task_mark(view: View, task: Task) -> TaskMark:
+    """`view`: has the other tasks of the slot: one of them may be the reason for this task's wait."""
+    state, since, reason = task.status.state, task.status.timestamp or task.meta.created_at, task.status.err
+    if state < TaskState.RUNNING and task.desired_state <= TaskState.RUNNING:
+        for entry in waiting(view.tasks_of_slot(task.service_id, task.slot, task.node_id)):
+            if entry.task_id == task.id:
+                since, reason = entry.since, entry.reason
+    return TaskMark(
+        task.id,
+        task.service_id,
+        task.node_id,
+        task.shown_slot,
+        state.label,
+        task.wish,
+        since // NS,
+        reason,
+    )

@@ -1,0 +1,256 @@
+"""The swarm at a glance, for all readers: first the whole, then the changes, a few times a second.
+
+One loop reads the store and encodes each message once, for any number of readers; without readers the loop sleeps.
+Messages are handed out in the order of their making, each from the store's state at the time. So the last message about
+an object is right, and a reader just replaces the object.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
+from typing import TypeVar
+
+import msgspec
+
+from api.errors import Unavailable
+from api.types.objects import Node, Service, Task
+from api.types.overview import PictureMessage, Trouble
+from manager.operations import Uses
+from manager.overview.nodehealth import Lookout
+from manager.overview.problems import Sight, Split, is_sound, judge, of_service, with_reason
+from manager.overview.summaries import changed, is_shown, node_mark, service_mark, task_mark, updating, use_mark
+from manager.store.store import Store
+from manager.store.watch import Changes
+
+PAUSE_S = 0.25
+"""Changes within this time are told together."""
+LOOK_S = 1.0
+"""The period for facts without a change in the store: the leader, silent managers, the progress of updates."""
+USE_S = 5.0
+"""The period in which nodes tell their use."""
+TASKS_AT_ONCE = 2000
+SERVICES_AT_ONCE = 100
+BEHIND_BYTES = 64 * 1024 * 1024
+"""A reader with more unread messages begins anew."""
+
+_encode = msgspec.json.Encoder().encode
+T = TypeVar("T")
+
+
+class Pictures:
+    """One for a manager's life."""
+
+    def __init__(
+        self, store: Store, leader: Callable[[], int], lookout: Lookout, split: Callable[[], Split] = Split
+    ) -> None:
+        """`leader`: the Raft id of the leading manager, as known here; 0 without a leader."""
+        self._store = store
+        self._leader = leader
+        self._lookout = lookout
+        self._split = split
+        self._uses: Uses = {}
+        """As last told."""
+        self._suspects: set[str] = set()
+        """Services that have a trouble, or may get one by the mere passing of time."""
+        self._troubles: list[Trouble] | None = None
+        """As last told."""
+        self._about = PictureMessage()
+        """Leader and silent managers, as last told."""
+        self._moved: set[str] = set()
+        """Services with changed tasks, since the last word on the progress of updates."""
+        self._progress_told = 0.0
+        self._readers: set[_Reader] = set()
+        self._woken = asyncio.Event()
+        self._wake: Callable[[], None] = self._woken.set
+        self._ended = False
+
+    async def run(self) -> None:
+        """Serve readers until cancelled; then their streams end."""
+        try:
+            while True:
+                await self._woken.wait()
+                self._woken.clear()
+                async with asyncio.TaskGroup() as group:
+                    measuring = group.create_task(self._measure())
+                    await self._follow()
+                    measuring.cancel()
+                self._uses = {}
+        finally:
+            self._ended = True
+            for reader in self._readers:
+                reader.end()
+
+    async def read(self) -> AsyncGenerator[bytes, None]:
+        """Messages in JSON, for as long as this node is a manager. Raises Unavailable after the manager's end."""
+        if self._ended:
+            raise Unavailable("this manager is stopping")
+        reader = _Reader()
+        self._readers.add(reader)
+        self._wake()
+        try:
+            while (message := await reader.next()) is not None:
+                yield message
+        finally:
+            self._readers.discard(reader)
+
+    async def _follow(self) -> None:
+        """While somebody reads."""
+        self._about, self._moved, self._progress_told = PictureMessage(), set(), 0.0
+        self._suspects, self._troubles = {service.id for service in self._store.view().all(Service)}, None
+        async with self._store.watch(("nodes", "services", "tasks")) as watch:
+            self._wake = watch.wake
+            try:
+                while self._readers:
+                    self._tell_about()
+                    await self._tell_troubles()
+                    if behind := [reader for reader in self._readers if not reader.begun]:
+                        await self._begin(behind)
+                    self._tell_progress()
+                    await self._tell_changes(await watch.next(LOOK_S))
+            finally:
+                self._wake = self._woken.set
+
+    def _tell_about(self) -> None:
+        now = PictureMessage(leader=self._leading(), silent=sorted(self._lookout.silent))
+        if now != self._about:
+            self._about = now
+            self._tell(now)
+
+    async def _tell_troubles(self) -> None:
+        """All that is wrong, if that has changed. Services without a change are judged once."""
+        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Trouble]()
+        for part in _parts(sorted(self._suspects), SERVICES_AT_ONCE):
+            for service_id in part:
+                service = view.get(Service, service_id)
+                if service is None or is_sound(view, service):
+                    self._suspects.discard(service_id)
+                else:
+                    found += of_service(view, service, now)
+            await asyncio.sleep(0)
+        found = judge(view, [], self._sight(self._uses), now) + found
+        if found != self._troubles:
+            self._troubles = found
+            self._tell(PictureMessage(troubles=found))
+
+    def _sight(self, uses: Uses) -> Sight:
+        return Sight(self._leading(), self._lookout.silent, uses, self._lookout.falls.times, self._split())
+
+    def troubles(self, uses: Uses) -> list[Trouble]:
+        """All that is wrong now; see `manager.overview.problems`."""
+        view = self._store.view()
+        return judge(view, view.all(Service), self._sight(uses), self._store.clock.now_ns())
+
+    async def judge(self) -> list[Trouble]:
+        """As `troubles`, with the use of hosts from the leader."""
+        return self.troubles(await self._lookout.uses())
+
+    def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
+        """See `manager.overview.problems.with_reason`."""
+        view, now = self._store.view(), self._store.clock.now_ns()
+        return [with_reason(view, task, now) for task in tasks]
+
+    def _tell_progress(self) -> None:
+        """The progress of updates, at most once in LOOK_S."""
+        if self._moved and self._store.clock.monotonic() - self._progress_told >= LOOK_S:
+            self._tell(updating(self._store.view(), self._moved))
+            self._moved, self._progress_told = set(), self._store.clock.monotonic()
+
+    async def _tell_changes(self, batch: Changes) -> None:
+        if batch.rescan:
+            self._suspects = {service.id for service in self._store.view().all(Service)}
+            for reader in self._readers:
+                reader.forget()
+        elif batch.changes:
+            self._tell(changed(self._store.view(), batch.changes))
+            moved = {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
+            self._moved |= moved
+            self._suspects |= moved | {each.id for each in batch.changes if each.table == "services"}
+            await asyncio.sleep(PAUSE_S)
+
+    async def _measure(self) -> None:
+        """The use of the nodes' hosts: asked for only while somebody reads."""
+        while True:
+            found = await self._lookout.uses()
+            news = [use_mark(node_id, use) for node_id, use in found.items() if use != self._uses.get(node_id)]
+            self._uses = found
+            self._tell(PictureMessage(uses=news))
+            await asyncio.sleep(USE_S)
+
+    def _leading(self) -> str:
+        raft_id = self._leader()
+        nodes = self._store.view().all(Node) if raft_id else ()
+        return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
+
+    async def _begin(self, readers: Sequence[_Reader]) -> None:
+        """The whole picture, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""
+        view = self._store.view()
+        tasks = [task for task in view.all(Task) if is_shown(task)]
+        first = PictureMessage(
+            begins=True,
+            leader=self._about.leader,
+            silent=self._about.silent,
+            nodes=[node_mark(node) for node in view.all(Node)],
+            services=[service_mark(view, service) for service in view.all(Service)],
+            uses=[use_mark(node_id, use) for node_id, use in self._uses.items()],
+            troubles=self._troubles or [],
+        )
+        for reader in readers:
+            reader.begun = True
+        self._tell(first, readers)
+        for part in _parts(tasks, TASKS_AT_ONCE):
+            self._tell(PictureMessage(tasks=[task_mark(view, task) for task in part]), readers)
+            await asyncio.sleep(0)
+        self._tell(PictureMessage(whole=True), readers)
+
+    def _tell(self, message: PictureMessage, readers: Iterable[_Reader] | None = None) -> None:
+        data = _encode(message)
+        if data != b"{}":
+            for reader in self._readers if readers is None else readers:
+                reader.put(data)
+
+
+class _Reader:
+    """One reader's unread messages."""
+
+    def __init__(self) -> None:
+        self.begun = False
+        self._messages: deque[bytes] = deque()
+        self._bytes = 0
+        self._woken = asyncio.Event()
+        self._ended = False
+
+    def put(self, data: bytes) -> None:
+        if not self.begun:
+            return
+        self._messages.append(data)
+        self._bytes += len(data)
+        if self._bytes > BEHIND_BYTES:
+            self.forget()
+        self._woken.set()
+
+    def forget(self) -> None:
+        """The reader will be told everything anew."""
+        self.begun = False
+        self._messages.clear()
+        self._bytes = 0
+
+    def end(self) -> None:
+        self._ended = True
+        self._woken.set()
+
+    async def next(self) -> bytes | None:
+        """None after the last message."""
+        while not self._messages:
+            if self._ended:
+                return None
+            self._woken.clear()
+            await self._woken.wait()
+        data = self._messages.popleft()
+        self._bytes -= len(data)
+        return data
+
+
+def _parts(items: Sequence[T], size: int) -> Iterable[Sequence[T]]:
+    return (items[at : at + size] for at in range(0, len(items), size))

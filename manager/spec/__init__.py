@@ -1,0 +1,1 @@
+"""Pure functions on service, task and network specs, shared by the control loops."""

@@ -1,0 +1,69 @@
+"""Generic resources of a node, during the placement of tasks. Pure but for its own state."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from api.types.genericresource import GenericResource, counted, named
+
+
+class Stock:
+    """The free resources. Tasks ask for names, or for a number of a kind. If the node has named resources of the kind,
+    they get names for a number, too."""
+
+    def __init__(self, offered: Iterable[GenericResource] = ()) -> None:
+        self._counts: Counter[str] = Counter()
+        self._names: dict[str, list[str]] = {}
+        for each in offered:
+            if each.named_resource_spec is not None:
+                self._names.setdefault(each.named_resource_spec.kind, []).append(each.named_resource_spec.value)
+            elif each.discrete_resource_spec is not None:
+                self._counts[each.discrete_resource_spec.kind] += each.discrete_resource_spec.value
+
+    def has(self, wanted: Iterable[GenericResource]) -> bool:
+        wanted = list(wanted)
+        free = self._without(wanted)
+        return free is not None and all(
+            count <= max(self._counts[kind], len(free.get(kind, ()))) for kind, count in _numbers(wanted).items()
+        )
+
+    def _without(self, wanted: Iterable[GenericResource]) -> dict[str, list[str]] | None:
+        """The names that are left beside those asked for; None if the node lacks one of these."""
+        left = {kind: list(names) for kind, names in self._names.items()}
+        for each in wanted:
+            if (asked := each.named_resource_spec) is not None:
+                if asked.value not in left.get(asked.kind, ()):
+                    return None
+                left[asked.kind].remove(asked.value)
+        return left
+
+    def choose(self, wanted: Iterable[GenericResource]) -> list[GenericResource]:
+        """Resources for a task's wishes, which must be available; `take` still has to follow."""
+        wanted = list(wanted)
+        found = [each for each in wanted if each.named_resource_spec is not None]
+        free = self._without(wanted) or {}
+        for kind, count in _numbers(wanted).items():
+            if kind in free:
+                found += [named(kind, name) for name in free[kind][:count]]
+            else:
+                found.append(counted(kind, count))
+        return found
+
+    def take(self, given: Iterable[GenericResource]) -> None:
+        """Give the resources to a task. Resources no longer offered by the node are passed over."""
+        for each in given:
+            if each.named_resource_spec is not None:
+                names = self._names.get(each.named_resource_spec.kind, [])
+                if each.named_resource_spec.value in names:
+                    names.remove(each.named_resource_spec.value)
+            elif each.discrete_resource_spec is not None:
+                self._counts[each.discrete_resource_spec.kind] -= each.discrete_resource_spec.value
+
+
+def _numbers(wanted: Iterable[GenericResource]) -> Counter[str]:
+    found: Counter[str] = Counter()
+    for each in wanted:
+        if each.discrete_resource_spec is not None:
+            found[each.discrete_resource_spec.kind] += each.discrete_resource_spec.value
+    return found

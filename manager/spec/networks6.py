@@ -1,0 +1,95 @@
+"""IPv6 on networks of the swarm: possible wishes, a network's subnet, and the addresses. Pure.
+
+There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.wire.ipam.paired`), has the
+same holder, and is free again together with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import sha256
+from ipaddress import IPv4Address, IPv6Address, IPv6Network
+
+import msgspec
+
+from api.errors import Forbidden, InvalidArgument, NotSupported
+from api.types.network import OPTION_MTU
+from api.types.objects import SwarmNetwork
+from api.types.swarm import IPAMPool, NetworkSpec
+from api.wire.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired
+from manager.spec.driveroptions import inner_mtu
+
+MTU_MIN = 1280
+"""Where less fits into a packet, the kernel has no IPv6."""
+
+
+def four(spec: NetworkSpec) -> list[IPAMPool]:
+    """The wishes for IPv4."""
+    return [pool for pool in spec.ipam_options.configs if ":" not in pool.subnet]
+
+
+def six(spec: NetworkSpec) -> list[IPAMPool]:
+    """The wishes for IPv6."""
+    return [pool for pool in spec.ipam_options.configs if ":" in pool.subnet]
+
+
+def check(spec: NetworkSpec) -> None:
+    """Raises InvalidArgument, NotSupported for impossible wishes."""
+    wishes = six(spec)
+    if not spec.ipv6:
+        if wishes:
+            raise InvalidArgument(f"IPAM.Config: the subnet {wishes[0].subnet} needs EnableIPv6")
+        return
+    if spec.ingress:
+        raise NotSupported("EnableIPv6: the ingress network is IPv4 alone")
+    if len(wishes) > 1:
+        raise NotSupported("IPAM.Config: more than one IPv6 subnet is not supported")
+    if (mtu := inner_mtu(spec)) < MTU_MIN:
+        raise InvalidArgument(f"invalid {OPTION_MTU}: it leaves {mtu} bytes to containers, and IPv6 needs {MTU_MIN}")
+    for wish in wishes:
+        subnet = make_subnet6(wish.subnet, wish.gateway, wish.range, wish.auxiliary)
+        if subnet.range.prefixlen > PAIRED_PREFIX_MAX:
+            raise NotSupported(
+                f"IPAM.Config: {subnet.range} is too small: on a swarm's network an IPv6 address ends in the IPv4 one, "
+                f"which takes a /{PAIRED_PREFIX_MAX} or larger"
+            )
+
+
+def check_free(spec: NetworkSpec, networks: Iterable[SwarmNetwork]) -> None:
+    """Raises Forbidden for a subnet that overlaps with another network's."""
+    taken = _taken(networks)
+    if any(IPv6Network(wish.subnet).overlaps(other) for wish in six(spec) for other in taken):
+        raise Forbidden("invalid pool request: Pool overlaps with other one on this address space")
+
+
+def allocate(network: SwarmNetwork, others: Iterable[SwarmNetwork]) -> IPAMPool | None:
+    """The subnet asked for, or unique local addresses drawn from the network's id; None for a network without IPv6.
+    Raises InvalidArgument, Unavailable."""
+    if not network.spec.ipv6:
+        return None
+    wish = next(iter(six(network.spec)), IPAMPool())
+    chosen = wish.subnet or str(choose_local(sha256(network.id.encode()).hexdigest(), _taken(others)))
+    subnet = make_subnet6(chosen, wish.gateway, wish.range, wish.auxiliary)
+    return msgspec.structs.replace(wish, subnet=str(subnet.network), gateway=str(subnet.gateway))
+
+
+def _taken(networks: Iterable[SwarmNetwork]) -> list[IPv6Network]:
+    return [IPv6Network(network.pool6.subnet) for network in networks if network.pool6 is not None]
+
+
+def pair(network: SwarmNetwork, address: str) -> list[str]:
+    """The IPv6 address beside an IPv4 address, with its prefix length; none on a network without IPv6."""
+    pool = network.pool6
+    if pool is None:
+        return []
+    return [f"{paired(address.partition('/')[0], pool.subnet, pool.range)}/{pool.subnet.partition('/')[2]}"]
+
+
+def kept_clear(network: SwarmNetwork) -> set[str]:
+    """Reserved IPv4 addresses: their IPv6 addresses belong to the gateway, or to a device."""
+    pool = network.pool6
+    if pool is None:
+        return set()
+    reserved = {str(IPv6Address(text)) for text in (pool.gateway, *pool.auxiliary.values())}
+    pairs = {str(IPv4Address(IPv6Address(text).packed[-4:])) for text in reserved}
+    return {address for address in pairs if paired(address, pool.subnet, pool.range) in reserved}

@@ -1,0 +1,135 @@
+"""A manager's side of visits to containers on other nodes: it has the node called to it, and passes bytes on.
+
+The leader only carries the order (`dispatcher/tunnelrequests.py`): the bytes travel between the node and the client's manager,
+so a busy terminal costs the leader nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+from api import errors
+from api.rpc.methods import Method
+from api.rpc.server import Handler, Peer
+from api.rpc.swarm_methods import NODES, VISIT_GIVE, VISIT_TAKE
+from api.types.objects import Node, NodeState, Task
+from api.types.tunnel import BYTES_MAX, VisitGive, VisitGiven, VisitOrder, VisitTake, VisitTaken
+from manager import operations as ops
+from manager.store.view import View
+
+CALLED_S = 10.0
+"""So long a node has to call."""
+
+
+class Visit:
+    """The connection at the client's manager."""
+
+    def __init__(self, node_id: str) -> None:
+        self.node_id = node_id
+        self.called = asyncio.Event()
+        self._given: asyncio.Queue[bytes | None] = asyncio.Queue(1)
+        self._wanted: asyncio.Queue[VisitTaken] = asyncio.Queue(1)
+        self._closed = asyncio.Event()
+
+    async def read(self) -> bytes:
+        """The next bytes of the container's engine; `b""` at the end. Raises Unavailable if the node is gone."""
+        data = await self._given.get()
+        if data is None:
+            raise errors.Unavailable("the node of the task is gone")
+        return data
+
+    async def write(self, data: bytes) -> None:
+        """Empty: no more follows."""
+        for at in range(0, len(data) or 1, BYTES_MAX):
+            await self._wanted.put(VisitTaken(data=data[at : at + BYTES_MAX]))
+
+    def close(self) -> None:
+        self._closed.set()
+
+    async def give(self, data: bytes) -> None:
+        """Bytes from the node. Returns once there is room for more."""
+        if not self._closed.is_set():
+            await self._until_closed(self._given.put(data))
+
+    async def take(self) -> VisitTaken:
+        """For the node, which always waits here: so its end is noticed."""
+        self.called.set()
+        try:
+            taken = await self._until_closed(self._wanted.get())
+        except asyncio.CancelledError:
+            while not self._given.empty():
+                self._given.get_nowait()
+            self._given.put_nowait(None)
+            raise
+        return taken or VisitTaken(closed=True)
+
+    async def _until_closed(self, work: Awaitable[Any]) -> Any:
+        """None when the client has left."""
+        async with asyncio.TaskGroup() as group:
+            doing, closing = group.create_task(_awaited(work)), group.create_task(self._closed.wait())
+            await asyncio.wait((doing, closing), return_when=asyncio.FIRST_COMPLETED)
+            for each in (doing, closing):
+                each.cancel()
+        return None if doing.cancelled() else doing.result()
+
+
+async def _awaited(work: Awaitable[Any]) -> Any:
+    return await work
+
+
+class Visits:
+    """All visits of a manager."""
+
+    def __init__(self, addr: str, execute: Callable[[ops.Operation], Awaitable[Any]]) -> None:
+        """`addr`: this manager's address for nodes; `execute`: runs an operation on the leader."""
+        self._addr = addr
+        self._execute = execute
+        self._visits: dict[str, Visit] = {}
+
+    def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
+        """For `api.rpc.server.service`."""
+        return {VISIT_GIVE: (NODES, self._give), VISIT_TAKE: (NODES, self._take)}
+
+    @asynccontextmanager
+    async def open(self, view: View, task: Task) -> AsyncIterator[Visit]:
+        """A connection to the engine of the task's container. Raises Conflict without a container, Unavailable if its
+        node does not call."""
+        node = view.get(Node, task.node_id) if task.node_id else None
+        if node is None or not task.status.container_id:
+            raise errors.Conflict(f"task {task.id} has no container")
+        name = node.description.hostname if node.description is not None else node.id
+        if node.status.state is not NodeState.READY:
+            raise errors.Unavailable(f"node {name} is {node.status.state.value}")
+        visit_id, visit = secrets.token_hex(16), Visit(node.id)
+        self._visits[visit_id] = visit
+        try:
+            order = VisitOrder(id=visit_id, addr=self._addr, container_id=task.status.container_id)
+            await self._execute(ops.Summon(node_id=node.id, order=order))
+            try:
+                async with asyncio.timeout(CALLED_S):
+                    await visit.called.wait()
+            except TimeoutError:
+                raise errors.Unavailable(
+                    f"node {name} does not call: it can't reach {self._addr}, or runs an older release"
+                ) from None
+            yield visit
+        finally:
+            del self._visits[visit_id]
+            visit.close()
+
+    async def _give(self, message: VisitGive, peer: Peer) -> VisitGiven:
+        await self._of(message.id, peer).give(message.data)
+        return VisitGiven()
+
+    async def _take(self, message: VisitTake, peer: Peer) -> VisitTaken:
+        return await self._of(message.id, peer).take()
+
+    def _of(self, visit_id: str, peer: Peer) -> Visit:
+        visit = self._visits.get(visit_id)
+        if visit is None or visit.node_id != peer.node_id:
+            raise errors.NotFound("nobody is there any more")
+        return visit

@@ -1,0 +1,65 @@
+"""The host's use of its resources, from the kernel's counters."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from api.types.usage import NodeUse
+
+STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
+BETWEEN_TICKS = 50
+"""Ticks of all processors together. Fewer ticks are chance: heartbeats soon after another heartbeat repeat the last
+answer."""
+IDLE = (3, 4)
+"""Columns of a processor's line for time without work: at rest, and waiting for a disk."""
+COUNTED = 8
+"""Later columns are parts of the first columns."""
+
+
+class HostUse:
+    """Each call tells the use since the call before."""
+
+    def __init__(self, directory: Path) -> None:
+        """`directory`: on the measured disk."""
+        self._directory = directory
+        self._ticks = ticks(STAT.read_text())
+        self._last: NodeUse | None = None
+
+    def __call__(self) -> NodeUse | None:
+        """None until there are two readings to compare."""
+        now = ticks(STAT.read_text())
+        if now[1] - self._ticks[1] < BETWEEN_TICKS:
+            return self._last
+        used, size = disk(self._directory)
+        memory = memory_used(MEMINFO.read_text())
+        self._last = NodeUse(cpu=busy(self._ticks, now), memory_bytes=memory, disk_bytes=used, disk_size=size)
+        self._ticks = now
+        return self._last
+
+
+def disk(directory: Path) -> tuple[int, int]:
+    """Bytes (in use, in all) of the directory's file system, without root's reserve, as `df` counts; 0 if unknown."""
+    try:
+        found = os.statvfs(directory)
+    except OSError:
+        return 0, 0
+    used = found.f_blocks - found.f_bfree
+    return used * found.f_frsize, (used + found.f_bavail) * found.f_frsize
+
+
+def ticks(stat: str) -> tuple[int, int]:
+    """(ticks with work, all ticks) since the host's start, of all processors together."""
+    counted = [int(each) for each in stat.partition("\n")[0].split()[1 : COUNTED + 1]]
+    return sum(counted) - sum(counted[at] for at in IDLE), sum(counted)
+
+
+def busy(before: tuple[int, int], now: tuple[int, int]) -> int:
+    """Thousandths. The kernel's count of time at rest may go back a little."""
+    return min(1000, max(0, 1000 * (now[0] - before[0]) // max(1, now[1] - before[1])))
+
+
+def memory_used(meminfo: str) -> int:
+    """Bytes. Caches do not count."""
+    sizes = {name: int(rest.split()[0]) for name, _, rest in (line.partition(":") for line in meminfo.splitlines())}
+    return max(0, sizes.get("MemTotal", 0) - sizes.get("MemAvailable", 0)) * 1024

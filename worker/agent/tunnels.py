@@ -1,0 +1,74 @@
+"""A node's side of visits: the node calls the named manager, and joins the manager's stream with the engine's API."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import closing
+
+import grpc
+
+from api.errors import ShoalError
+from api.rpc.client import Exchange
+from api.rpc.swarm_methods import VISIT_GIVE, VISIT_TAKE
+from api.types.tunnel import BYTES_MAX, VisitGive, VisitGiven, VisitOrder, VisitTake, VisitTaken
+from base.supervise import TaskOwner
+
+log = logging.getLogger(__name__)
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Reach = Callable[[str], Awaitable[Streams]]
+"""A new connection to the API of a single container of this node, by its id."""
+
+
+class Visited:
+    """All visits to this node."""
+
+    def __init__(self, connect: Callable[[str], grpc.aio.Channel], reach: Reach) -> None:
+        self._connect = connect
+        self._reach = reach
+        self._owner = TaskOwner("visits")
+        self._known: set[str] = set()
+
+    def heard(self, orders: Iterable[VisitOrder]) -> None:
+        """`orders` are all orders still known to the leader: new orders begin."""
+        wanted = {order.id: order for order in orders}
+        for order_id in wanted.keys() - self._known:
+            self._owner.spawn(self._carry_out(wanted[order_id]), name="visit")
+        self._known = set(wanted)
+
+    async def close(self) -> None:
+        await self._owner.close()
+
+    async def _carry_out(self, order: VisitOrder) -> None:
+        reader, writer = await self._reach(order.container_id)
+        channel = self._connect(order.addr)
+        try:
+            with closing(Exchange(channel, VISIT_GIVE)) as giving, closing(Exchange(channel, VISIT_TAKE)) as taking:
+                async with asyncio.TaskGroup() as group:
+                    up = group.create_task(_give_all(order.id, reader, giving))
+                    await _take_all(order.id, writer, taking)
+                    up.cancel()
+        except* (ShoalError, OSError) as errors:
+            log.debug("a visit has ended container=%s reason=%s", order.container_id, errors.exceptions[0])
+        finally:
+            writer.close()
+            await channel.close()
+
+
+async def _give_all(visit_id: str, reader: asyncio.StreamReader, giving: Exchange[VisitGive, VisitGiven]) -> None:
+    data = b"-"
+    while data:
+        data = await reader.read(BYTES_MAX)
+        await giving.call(VisitGive(id=visit_id, data=data), timeout=None)
+
+
+async def _take_all(visit_id: str, writer: asyncio.StreamWriter, taking: Exchange[VisitTake, VisitTaken]) -> None:
+    """Until the client is gone."""
+    while not (taken := await taking.call(VisitTake(id=visit_id), timeout=None)).closed:
+        if taken.data:
+            writer.write(taken.data)
+            await writer.drain()
+        else:
+            writer.write_eof()

@@ -1,0 +1,282 @@
+"""The keys by which BuildKit knows the steps of a Dockerfile. Pure.
+
+BuildKit hashes the JSON of its own descriptions of steps, byte for byte: names, order and left-out zeros are its. A
+step that has no key here is never found in a cache of BuildKit's, nor found by BuildKit in ours.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import posixpath
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from base.text import whole
+from worker.engine.builder.dockerfile.mountflags import DEFAULT_AGENT, MountWish
+from worker.engine.images.platforms import Platform
+from worker.engine.remotecache.chains import CONTENT, Key, Link, digest_of
+
+_ALL = digest_of(b"/")
+_NONE = -1
+"""Stands for an input that is not there, and for modes and times that are kept."""
+_NETWORKS = {"": 0, "host": 1, "none": 2}
+_COPY = (
+    "src", "dest", "owner", "mode", "followSymlink", "dirCopyContents", "attemptUnpackDockerCompatibility",
+    "createDestPath", "allowWildcard", "allowEmptyWildcard", "timestamp", "modeStr",
+)  # fmt: skip
+"""The order of a copy's fields."""
+_HANDED = {"secret": (1, "secretOpt"), "ssh": (2, "SSHOpt")}
+"""Mounts of what the client hands over. BuildKit's keys don't cover its content, and so don't those of this engine."""
+_ESCAPED = {each: f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
+
+
+class Files(msgspec.Struct, frozen=True):
+    """The keys of a file system. Each of them is enough."""
+
+    keys: tuple[Key, ...] = ()
+    """Empty for no files at all, and for unknown keys."""
+    known: bool = True
+
+    @property
+    def in_caches(self) -> bool:
+        """Whether a cache could have them: BuildKit exports no step without an input, such as a WORKDIR on scratch."""
+        return not self.keys or any(key.inputs for key in self.keys)
+
+
+UNKNOWN = Files(known=False)
+
+
+class Copied(msgspec.Struct, frozen=True):
+    """Files that a step takes from one place."""
+
+    files: Files
+    """UNKNOWN for a directory of the client's, which is known by its content alone."""
+    sources: Sequence[str]
+    """Paths and patterns."""
+    content: str = ""
+    """Their digest (`steps.checksums`); "" for none."""
+    plain: bool = False
+    """The one source is a document of the Dockerfile."""
+
+
+def document(name: str, data: bytes) -> Copied:
+    """A document in the Dockerfile, as a file to copy."""
+    encoded = base64.b64encode(data).decode()
+    action = {"path": absolute(name), "mode": 0o644, "data": encoded, "timestamp": _NONE}
+    return Copied(_made(_file_operation([action], [[_NONE, _NONE, 0]]), []), [name], plain=True)
+
+
+def base_image(chain: str, manifests: Sequence[str], platform: Platform) -> Files:
+    """The files of an image. `chain`: of its layers. `manifests`: the digests by which registries know the image."""
+    about = [
+        _json({"Digest": digest, "OS": platform.os, "Arch": platform.architecture, "Variant": platform.variant})
+        for digest in manifests
+    ]
+    known = [*map(digest_of, about), chain]
+    return Files(tuple(Key(digest_of(f"buildkit.source.v0:{each}".encode())) for each in known if each))
+
+
+def run(
+    files: Files,
+    words: Sequence[str],
+    env: Mapping[str, str],
+    config: Mapping[str, Any],
+    platform: Platform,
+    network: str = "",
+    mounts: Sequence[MountWish] = (),
+    mounted: Mapping[str, Copied] | None = None,
+) -> Files:
+    """The files after a RUN.
+
+    Args:
+        env: in BuildKit's order.
+        mounted: the files of mounts by their origins, with the sources in the order of `in_order`.
+    """
+    if not files.keys or network not in _NETWORKS:
+        return UNKNOWN
+    inputs = [[Link(key, _ALL) for key in files.keys]]
+    inputs += [_links(each, _selector([absolute(path) for path in each.sources])) for each in (mounted or {}).values()]
+    places = {origin: number for number, origin in enumerate(mounted or {}, 1)}
+    described = [_mount(wish, places) for wish in in_order(mounts) if wish.target]
+    secrets = [_filled({"ID": wish.id, "name": wish.env, "optional": not wish.required}) for wish in mounts if wish.env]
+    if not all(described) or not all(inputs) or _same(inputs):
+        return UNKNOWN
+    agents = [wish.target for wish in mounts if wish.kind == "ssh"]
+    if agents and "SSH_AUTH_SOCK" not in env:
+        env = {**env, "SSH_AUTH_SOCK": agents[0]}
+    meta = {
+        "args": list(words),
+        "env": [f"{name}={value}" for name, value in env.items()],
+        "cwd": config.get("WorkingDir") or "/",
+        "user": config.get("User") or "",
+        "removeMountStubsRecursive": True,
+    }
+    about = {
+        "Type": "buildkit.exec.v0",
+        "Exec": _filled({
+            "meta": _filled(meta),
+            "mounts": [{"dest": "/"}, *described] if described else [],
+            "network": _NETWORKS[network],
+            "secretenv": secrets,
+        }),
+        "OS": platform.os,
+        "Arch": platform.architecture,
+        "Variant": platform.variant,
+    }  # fmt: skip
+    return _made(_json(about), inputs)
+
+
+def in_order(mounts: Sequence[MountWish]) -> list[MountWish]:
+    """Mounts as BuildKit orders them."""
+    return sorted(mounts, key=lambda wish: (_HANDED[wish.kind][0], "") if wish.kind in _HANDED else (0, wish.target))
+
+
+def _mount(wish: MountWish, places: Mapping[str, int]) -> dict[str, Any]:
+    """The description of a mount; empty for one that has none here."""
+    about: dict[str, Any] = {"input": _NONE, "dest": wish.target}
+    if wish.kind in _HANDED:
+        kind, name = _HANDED[wish.kind]
+        given = {
+            "ID": wish.id if wish.id != DEFAULT_AGENT else "",
+            "uid": wish.uid,
+            "gid": wish.gid,
+            "mode": wish.mode,
+            "optional": not wish.required,
+        }
+        return {**about, "mountType": kind, name: _filled(given)}
+    about["output"] = _NONE
+    if wish.kind == "tmpfs":
+        return {**about, "mountType": 4, "TmpfsOpt": _filled({"size": wish.size})}
+    if not wish.writable:
+        about["readonly"] = True
+    if wish.kind == "bind":
+        return _filled({**about, "input": places[wish.origin]})
+    if wish.origin or (wish.mode, wish.uid, wish.gid) != (0o755, 0, 0):
+        return {}
+    usual = wish.id == wish.target and wish.sharing == "shared"
+    return {**about, "mountType": 3, "cacheOpt": {"ID": f"/{wish.target}"} if usual else {}}
+
+
+def _links(copied: Copied, selector: str) -> list[Link]:
+    """What finds the user of some files: where they come from, and their content."""
+    content = [Link(Key(copied.content, output=CONTENT))] if copied.content else []
+    return [*(Link(key, selector) for key in copied.files.keys), *content]
+
+
+def workdir(files: Files, path: str, user: str) -> Files:
+    """The files after a WORKDIR."""
+    if not files.known or path == "/":
+        return files
+    below = 0 if files.keys else _NONE
+    action = {"path": path, "mode": 0o755, "makeParents": True, "owner": _owner(user, below), "timestamp": _NONE}
+    return _made(_file_operation([action], [[below, _NONE, 0]]), [_whole(files)] if files.keys else [])
+
+
+def copy(
+    files: Files,
+    copied: Sequence[Copied],
+    destination: str,
+    *,
+    chown: str = "",
+    chmod: str = "",
+    unpack: bool = False,
+    linked: bool = False,
+) -> Files:
+    """The files after a COPY or ADD. `linked`: as a layer of its own, which does not know the files below."""
+    if not files.known:
+        return UNKNOWN
+    if linked and not chmod and files.keys:
+        own = copy(Files(), copied, destination, chown=chown, unpack=unpack)
+        merge = {"Type": "buildkit.merge.v0", "Merge": {"inputs": [{}, {"input": 1}]}}
+        return _made(_json(merge), [_whole(files), _whole(own)]) if own.known else UNKNOWN
+    names = [posixpath.basename(absolute(source)) for each in copied for source in each.sources]
+    below = 0 if files.keys else _NONE
+    inputs = [_whole(files)] if files.keys else []
+    for each in copied:
+        paths = sorted((absolute(source) for source in each.sources), reverse=True)
+        inputs.append(_links(each, _selector(paths)))
+    # BuildKit's keys don't tell apart `/a/x` and `/b/x` of the stage's own base, or the order of two files `x`.
+    if len(set(names)) < len(names) or not all(inputs) or _same(inputs):
+        return UNKNOWN
+    exact = int(chmod, 8) if chmod and not chmod.strip("01234567") else None
+    look = {"mode": _NONE if not chmod else exact or 0, "modeStr": chmod if exact is None else ""}
+    found = {"followSymlink": True, "dirCopyContents": True, "allowWildcard": True, "allowEmptyWildcard": True}
+    actions: list[dict[str, Any]] = []
+    places: list[list[int]] = []
+    for place, each in enumerate(copied, len(inputs) - len(copied)):
+        for source in each.sources:
+            about: dict[str, Any] = {
+                "src": posixpath.basename(absolute(source)) or "/",
+                "dest": destination,
+                "owner": _owner(chown, below),
+                "createDestPath": True,
+                "timestamp": _NONE,
+                **look,
+                **({} if each.plain else {**found, "attemptUnpackDockerCompatibility": unpack}),
+            }
+            actions.append({name: about[name] for name in _COPY if name in about})
+            places.append([len(inputs) + len(places) - 1 if places else below, place, _NONE])
+    places[-1][-1] = 0
+    return _made(_file_operation(actions, places), inputs)
+
+
+def _selector(paths: Sequence[str]) -> str:
+    return digest_of("\0".join(paths).encode("utf-8", "surrogateescape"))
+
+
+def _same(inputs: Sequence[Sequence[Link]]) -> bool:
+    """Whether two inputs have a key in common."""
+    keys = [key for links in inputs for key in {link.key.id for link in links}]
+    return len(set(keys)) < len(keys)
+
+
+def absolute(path: str) -> str:
+    """A path from the top directory, normalized."""
+    return "/" + posixpath.normpath(f"/{path}").lstrip("/")
+
+
+def _whole(files: Files) -> list[Link]:
+    return [Link(key) for key in files.keys]
+
+
+def _made(about: bytes, inputs: Sequence[Sequence[Link]]) -> Files:
+    return Files((Key(digest_of(about), inputs),))
+
+
+def _owner(text: str, below: int) -> dict[str, Any] | None:
+    """`user:group`. BuildKit looks names up in the files below."""
+    if not text:
+        return None
+    found = {}
+    for kind, name in zip(("user", "group"), text.split(":", 1), strict=False):
+        number = 0 if name == "root" else whole(name)
+        named = _filled({"name": name, "input": below})
+        found[kind] = {"User": _filled({"byId": number}) if number is not None else {"byName": named}}
+    return found
+
+
+def _file_operation(actions: Sequence[Mapping[str, Any]], places: Sequence[Sequence[int]]) -> bytes:
+    """`places`: numbers of the input, the second input and the output of each action. Inputs of later actions are
+    counted on."""
+    usual = all(
+        (first == 0 if number == 0 else first == len(places) + number - 1) and second in (_NONE, 1)
+        for number, (first, second, _output) in enumerate(places)
+    )
+    encoded = [base64.b64encode(_json(_filled(action))).decode() for action in actions]
+    about: dict[str, Any] = {"Type": "buildkit.file.v0", "Actions": encoded}
+    return _json(about if usual else {**about, "indexes": places})
+
+
+def _filled(about: Mapping[str, Any]) -> dict[str, Any]:
+    """Without zeros, as Go writes them with `omitempty`."""
+    return {key: value for key, value in about.items() if value}
+
+
+def _json(about: Mapping[str, Any]) -> bytes:
+    """As Go writes it."""
+    kept = {key: value for key, value in about.items() if value or key != "Variant"}
+    text = json.dumps(kept, separators=(",", ":"), ensure_ascii=False)
+    return "".join(_ESCAPED.get(each, each) for each in text).encode("utf-8", "surrogateescape")

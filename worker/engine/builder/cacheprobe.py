@@ -1,0 +1,135 @@
+"""What a stage would make, without building it: the keys of its files, for steps that copy from it.
+
+With these keys a cache may have the copy itself. Then the stage is not built, nor is its base image pulled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from api.errors import NotFound, ShoalError
+from worker.engine.builder import cachekey
+from worker.engine.builder.cachekey import UNKNOWN, Files, base_image
+from worker.engine.builder.dockerfile import shell
+from worker.engine.builder.dockerfile.evaluate import Config, State, evaluate, join
+from worker.engine.builder.dockerfile.parser import Instruction
+from worker.engine.builder.dockerfile.stages import Stage, find, own_platform
+from worker.engine.builder.job import Job
+from worker.engine.builder.progress import Teller
+from worker.engine.builder.steps import copystep, runstep
+from worker.engine.builder.steps.layers import Layering
+from worker.engine.images import reference as references
+from worker.engine.images.config import defaults
+from worker.engine.images.layers import chain_ids
+from worker.engine.images.platforms import HOST, wanted_platform
+
+SCRATCH = "scratch"
+
+
+class _Unforeseen(Exception):
+    """Only the build of the stage will tell."""
+
+
+class Foresight:
+    """Looks ahead for one stage."""
+
+    def __init__(self, job: Job) -> None:
+        self._job = job
+        self._stages: dict[int, Layering] = {}
+        self._looking = asyncio.Lock()
+
+    async def after(self, layers: Layering, instruction: Instruction, index: int) -> Files:
+        """The keys of the files after a COPY from a stage that need not be built. `index`: of the stage with the COPY,
+        which `layers` has so far."""
+        name, job = instruction.flags.get("from", ""), self._job
+        if not layers.files.known or not name or find(job.plan.stages[:index], name) is None:
+            return UNKNOWN
+        try:
+            async with self._looking:
+                return await copystep.foreseen(layers, instruction, await self._origin(name, index, layers))
+        except (_Unforeseen, ShoalError, OSError):  # the build of the stage will say what is wrong
+            return UNKNOWN
+
+    async def _origin(self, name: str, index: int, layers: Layering) -> Files:
+        """The files that a step takes from a stage or image."""
+        job = self._job
+        if job.contexts.find(name, layers.platform) is not None:
+            raise _Unforeseen
+        stage = find(job.plan.stages[:index], name)
+        return (
+            (await self._stage(stage, layers.teller)).files
+            if stage is not None
+            else (await self._image(name, layers))[1]
+        )
+
+    async def _stage(self, stage: Stage, teller: Teller) -> Layering:
+        if stage.index not in self._stages:
+            self._stages[stage.index] = await self._look(stage, teller)
+        return self._stages[stage.index]
+
+    async def _look(self, stage: Stage, teller: Teller) -> Layering:
+        job = self._job
+        state = State(defaults(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=True)
+        layers = Layering(job, state, teller, _nowhere, cached=False)
+        config = await self._base(stage, layers)
+        if config.get("OnBuild"):
+            raise _Unforeseen
+        state.stand_on({**defaults(), **config, "OnBuild": None})
+        for instruction in stage.steps:
+            layers.files = await self._step(layers, instruction, stage.index)
+            if not layers.files.known:
+                raise _Unforeseen
+        return layers
+
+    async def _base(self, stage: Stage, layers: Layering) -> Config:
+        """Take the files of the base; returns its settings."""
+        job, state = self._job, layers.state
+        platform = wanted_platform(own_platform(stage, job.arguments) or job.request.platform)
+        layers.platform = platform.usual if platform is not None else None
+        name = shell.expand(stage.start.args[0], job.arguments.meta(), job.plan.escape)
+        if job.contexts.find(name, layers.platform) is not None:
+            raise _Unforeseen
+        below = find(job.plan.stages[: stage.index], name, by_name_only=True)
+        if below is not None:
+            other = await self._stage(below, layers.teller)
+            state.args, state.order = job.arguments.for_stage(other.state.args), dict(other.state.order)
+            layers.files = other.files
+            return other.state.config
+        if name == SCRATCH:
+            layers.files = Files()
+            return {}
+        config, layers.files = await self._image(name, layers)
+        return config
+
+    async def _image(self, name: str, layers: Layering) -> tuple[Config, Files]:
+        """The settings and files of an image, which may be in a registry alone."""
+        tools, platform = self._job.tools, layers.platform or HOST
+        if not self._job.request.pull:
+            with contextlib.suppress(NotFound):
+                view = await tools.store.resolve_for(name, platform)
+                return dict(view.config), layers.files_of(view.id)
+        login = await self._job.client.login(references.parse(name).tagged().domain)
+        image, digest = await tools.registries.look(name, login, platform)
+        chains = chain_ids(image.rootfs.diff_ids)
+        return image.config or {}, base_image(chains[-1] if chains else "", [digest], platform.usual)
+
+    async def _step(self, layers: Layering, instruction: Instruction, index: int) -> Files:
+        state = layers.state
+        if instruction.name == "RUN":
+            return await runstep.foreseen(layers, instruction, lambda name: self._origin(name, index, layers))
+        if instruction.name in ("COPY", "ADD"):
+            name = state.expand(instruction.flags.get("from", ""))
+            origin = await self._origin(name, index, layers) if name else None
+            return await copystep.foreseen(layers, instruction, origin)
+        state.config, _ = evaluate(instruction, state)
+        if instruction.name != "WORKDIR":
+            return layers.files
+        return cachekey.workdir(
+            layers.files, join("/", state.config["WorkingDir"]), str(state.config.get("User") or "")
+        )
+
+
+async def _nowhere(_name: str) -> None:
+    """No stage is built for this."""
+    raise _Unforeseen

@@ -1,0 +1,84 @@
+"""Finds the stages and context files that a build will need. Pure.
+
+The result is a guess, because variables have no values yet. Whatever is missing is fetched when a step needs it.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Mapping, Sequence
+
+from api.errors import InvalidArgument
+from worker.engine.builder.dockerfile import shell
+from worker.engine.builder.dockerfile.heredocs import announced
+from worker.engine.builder.dockerfile.mountflags import origins, parse_mounts
+from worker.engine.builder.dockerfile.parser import Instruction
+from worker.engine.builder.dockerfile.stages import Plan, Stage, find
+
+
+def stages_for(
+    plan: Plan, target: Stage, variables: Mapping[str, str], replaced: Callable[[str], bool] = lambda _: False
+) -> list[Stage]:
+    """`target` and all stages that it needs, directly or indirectly, in order. `replaced`: whether a name stands for
+    something other than a stage."""
+    found: dict[int, Stage] = {}
+    pending = [target]
+    while pending:
+        stage = pending.pop()
+        if stage.index in found:
+            continue
+        found[stage.index] = stage
+        before = plan.stages[: stage.index]
+        for name in [name for step in stage.steps for name in origins_of(step)]:
+            other = find(before, name) if not replaced(name) else None
+            if other is not None:
+                pending.append(other)
+        base = _base(stage, variables, plan.escape)
+        other = find(before, base, by_name_only=True) if not replaced(base) else None
+        if other is not None:
+            pending.append(other)
+    return [found[index] for index in sorted(found)]
+
+
+def _base(stage: Stage, variables: Mapping[str, str], escape: str) -> str:
+    try:
+        return shell.expand(stage.start.args[0], variables, escape)
+    except InvalidArgument:
+        return ""  # the stage itself will say so
+
+
+def origins_of(step: Instruction) -> list[str]:
+    """The stages, images and contexts from which a step takes files, with variables still in them."""
+    return [*([step.flags["from"]] if "from" in step.flags else []), *origins(step.many.get("mount", ()))]
+
+
+def context_paths(stages: Sequence[Stage], escape: str = "\\") -> list[str]:
+    """Paths and patterns of the context files that the steps need; empty if they may need any file."""
+    found: dict[str, None] = {}
+    for stage in stages:
+        for step in stage.steps:
+            for path in _paths(step, escape):
+                cleaned = posixpath.normpath(f"/{path}").lstrip("/") or "."
+                if cleaned == "." or any(mark in cleaned for mark in ("$", "**", "\\")):
+                    return []  # clients read the last two differently
+                found[cleaned] = None
+    return sorted(found)  # links before what is below them: clients follow a link once
+
+
+def takes_files(stages: Sequence[Stage], escape: str = "\\") -> bool:
+    """Whether any step uses files of the build context."""
+    return any(_paths(step, escape) for stage in stages for step in stage.steps)
+
+
+def _paths(step: Instruction, escape: str) -> list[str]:
+    if step.name in ("ADD", "COPY") and "from" not in step.flags:
+        plain = [path for path in step.args[:-1] if announced(path, escape) is None]
+        return [path if step.json else shell.expand(path.replace("$", "\0"), {}, escape).replace("\0", "$")
+                for path in plain if "://" not in path]  # fmt: skip
+    if step.name == "RUN":
+        try:
+            mounts = parse_mounts(step.many.get("mount", ()), "/", str)
+        except InvalidArgument:
+            return ["."]
+        return [mount.source or "." for mount in mounts if mount.kind == "bind" and not mount.origin]
+    return []

@@ -1,0 +1,57 @@
+"""The flags of instructions and their parser. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from worker.engine.builder.dockerfile.goformat import quoted
+
+FLAGS: dict[str, tuple[str, ...]] = {
+    "ADD": ("chown", "chmod", "checksum", "exclude", "keep-git-dir", "link", "unpack"),
+    "COPY": ("chown", "chmod", "exclude", "from", "link", "parents"),
+    "FROM": ("platform",),
+    "HEALTHCHECK": ("interval", "timeout", "start-period", "start-interval", "retries"),
+    "RUN": ("mount", "network", "security"),
+}
+_MANY = frozenset({"exclude", "mount"})
+"""May be given more than once."""
+_YES_OR_NO = frozenset({"keep-git-dir", "link", "parents", "unpack"})
+"""Need no value."""
+
+
+class BadFlag(ValueError):
+    """`once`: the message for API 1.24, if it differs."""
+
+    def __init__(self, message: str, once: str = "") -> None:
+        super().__init__(message)
+        self.once = once
+
+
+class Flags(msgspec.Struct):
+    """The flags of one instruction."""
+
+    one: dict[str, str] = msgspec.field(default_factory=dict)
+    """Flags with one value. A flag without a value is `true` or `false`."""
+    many: dict[str, list[str]] = msgspec.field(default_factory=dict)
+
+    def add(self, instruction: str, word: str) -> None:
+        """Take `--name=value`. Raises BadFlag."""
+        name, equals, value = word[2:].partition("=")
+        if name not in FLAGS.get(instruction, ()):
+            raise BadFlag(f"unknown flag: {name}", f"Unknown flag: {name}")
+        if name in _YES_OR_NO:
+            value = value.lower() if equals else "true"
+            if value not in ("true", "false"):
+                raise BadFlag(f"expecting boolean value for flag {name}, not: {value}")
+        elif not equals:
+            raise BadFlag(f"Missing a value on flag: {name}")
+        if name in _MANY:
+            self.many.setdefault(name, []).append(value)
+            return
+        if name in self.one:
+            raise BadFlag(f"Duplicate flag specified: {name}")
+        if name == "security" and value != "sandbox":
+            raise BadFlag(f"security mode {quoted(value)} is not offered: only sandbox is")
+        if name == "network" and value not in ("default", "none", "host"):
+            raise BadFlag(f"invalid network mode: {quoted(value)}")
+        self.one[name] = value

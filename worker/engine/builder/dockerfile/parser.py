@@ -1,0 +1,347 @@
+"""Parses a Dockerfile: directives, logical lines, and instructions with their flags and arguments. Pure.
+
+Invariant: `parse` returns only valid instructions: known names, known flags, and the right number of arguments. Errors
+that depend on variables or files are found when the step runs. Error messages are dockerd's.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import msgspec
+
+from api.errors import InvalidArgument
+from worker.engine.builder.dockerfile.flags import BadFlag, Flags
+from worker.engine.builder.dockerfile.heredocs import Heredoc, announced, take
+from worker.engine.builder.dockerfile.typos import nearest
+
+_DIRECTIVE = re.compile(r"^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*$")
+_BLANK = re.compile(r"[\t\v\f\r ]+")
+_ONBUILD = re.compile(r"^\s*ONBUILD\s*", re.IGNORECASE)
+_WITH_DOCUMENTS = re.compile(r"(ONBUILD\s+)?(ADD|COPY|RUN)\s", re.IGNORECASE)
+
+INSTRUCTIONS = frozenset(
+    {"ADD", "ARG", "CMD", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "FROM", "HEALTHCHECK", "LABEL", "MAINTAINER",
+     "ONBUILD", "RUN", "SHELL", "STOPSIGNAL", "USER", "VOLUME", "WORKDIR"}
+)  # fmt: skip
+_JSON_OR_TEXT = frozenset({"CMD", "ENTRYPOINT", "RUN", "SHELL", "HEALTHCHECK"})
+_JSON_OR_WORDS = frozenset({"ADD", "COPY", "VOLUME"})
+_ONE_TEXT = frozenset({"MAINTAINER", "STOPSIGNAL", "USER", "WORKDIR"})
+
+
+class Instruction(msgspec.Struct, frozen=True):
+    """One instruction as written."""
+
+    name: str
+    """Upper case."""
+    args: tuple[str, ...]
+    """JSON elements, words, one text, or NAME=VALUE words. Quotes and variables are still in them."""
+    text: str
+    """The whole logical line, as shown."""
+    line: int
+    """The first line, counted from 1."""
+    json: bool = False
+    """The arguments came as a JSON array."""
+    flags: dict[str, str] = msgspec.field(default_factory=dict)
+    many: dict[str, list[str]] = msgspec.field(default_factory=dict)
+    """Flags that can be repeated."""
+    literal: bool = False
+    """The instruction was made from the request's labels, so it contains no variables."""
+    documents: tuple[Heredoc, ...] = ()
+    last: int = 0
+    """The last line."""
+    gap: bool = False
+    """There is an empty line within the instruction."""
+
+
+class Dockerfile(msgspec.Struct, frozen=True):
+    """A whole file."""
+
+    instructions: tuple[Instruction, ...]
+    escape: str = "\\"
+    check: str = ""
+    """The value of the `check` directive."""
+
+
+class Line(msgspec.Struct, frozen=True):
+    """One logical line with its heredocs."""
+
+    text: str
+    first: int
+    last: int
+    documents: tuple[Heredoc, ...] = ()
+    gap: bool = False
+    """One of its lines is empty."""
+
+
+class BadLine(InvalidArgument):
+    """Something is wrong with a line of the Dockerfile, counted from 1."""
+
+    def __init__(self, message: str, line: int, last: int = 0, *, once: str = "") -> None:
+        super().__init__(message, once=once)
+        self.line = line
+        self.last = max(last, line)
+
+
+def parse(text: str) -> Dockerfile:
+    """Read a Dockerfile. Raises BadLine."""
+    text = text.removeprefix("\ufeff").replace("\r\n", "\n")
+    if "\n" not in text:  # a single \r ends lines in files of old Macs, and is a blank in all other files
+        text = text.replace("\r", "\n")
+    lines = text.removesuffix("\n").split("\n")
+    directives = _directives(lines)
+    escape = directives.get("escape", "\\")
+    found = [parse_instruction(line, escape) for line in _logical_lines(lines, escape)]
+    if not found:
+        raise BadLine("failed to parse Dockerfile: file with no instructions", 1)
+    return Dockerfile(tuple(found), escape, directives.get("check", ""))
+
+
+def _directives(lines: list[str]) -> dict[str, str]:
+    """The directives, which must be at the top of the file."""
+    seen: dict[str, str] = {}
+    for number, line in enumerate(lines, 1):
+        match = _DIRECTIVE.match(line.strip())
+        if match is None or match[1].lower() not in ("escape", "syntax", "check"):
+            break
+        name, value = match[1].lower(), match[2]
+        if name in seen:
+            raise BadLine(f"failed to parse Dockerfile: only one {name} parser directive can be used", number)
+        if name == "escape" and value not in ("\\", "`"):
+            why = f"invalid escape token '{value}' does not match ` or \\"
+            raise BadLine(f"failed to parse Dockerfile: {why}", number)
+        seen[name] = value
+    return seen
+
+
+def _logical_lines(lines: list[str], escape: str) -> Iterator[Line]:
+    mark = re.escape(escape)
+    continued = re.compile(rf"(^|[^{mark}]){mark}[ \t]*$")
+    pending, start, number, gap = "", 0, 0, False
+    while number < len(lines):
+        line = lines[number]
+        number += 1
+        stripped = line.strip()
+        if stripped.startswith("#") or not stripped:
+            gap = gap or bool(start and not stripped)
+            continue
+        if not start:
+            start, line = number, line.lstrip()
+        joined = continued.sub(r"\1", line)
+        pending += joined
+        if joined == line:
+            documents = _documents(pending, lines, number, start, escape)
+            number += sum(each.content.count("\n") + 1 for each in documents)
+            yield Line(pending.strip(), start, number, documents, gap)
+            pending, start, gap = "", 0, False
+    if start:
+        yield Line(pending.strip(), start, number, gap=gap)
+
+
+def _documents(text: str, lines: list[str], at: int, start: int, escape: str) -> tuple[Heredoc, ...]:
+    """The heredocs of an instruction, whose content begins at line `at`."""
+    if "<<" not in text or _WITH_DOCUMENTS.match(text) is None:
+        return ()
+
+    def next_line() -> str | None:
+        nonlocal at
+        at += 1
+        return lines[at - 1] if at <= len(lines) else None
+
+    found = []
+    for word in words_of(text, escape):
+        wanted = announced(word, escape)
+        if wanted is None:
+            continue
+        document = take(wanted, next_line)
+        if document is None:
+            raise BadLine("unterminated heredoc", start, len(lines))
+        found.append(document)
+    return tuple(found)
+
+
+def parse_instruction(line: Line, escape: str = "\\") -> Instruction:
+    """Parse one logical line. Raises BadLine with all of its lines."""
+    try:
+        return _parse_instruction(line, escape)
+    except BadLine as error:
+        error.last = max(error.last, line.last)
+        raise
+
+
+def _parse_instruction(line: Line, escape: str) -> Instruction:
+    name, *more = _BLANK.split(line.text, maxsplit=1)
+    name = name.upper()
+    if name not in INSTRUCTIONS:
+        raise bad_line(line.first, f"unknown instruction: {name}{_meant(name)}", f"unknown instruction: {name}")
+    try:
+        flags, rest = _flags(name, more[0].strip() if more else "", line.first, escape)
+        json, args = _arguments(name, rest, escape)
+    except InvalidArgument as error:
+        if isinstance(error, BadLine):
+            raise
+        raise BadLine(error.message, line.first, line.last) from None
+    instruction = Instruction(
+        name,
+        tuple(args),
+        line.text,
+        line.first,
+        json,
+        flags.one,
+        flags.many,
+        documents=line.documents,
+        last=line.last,
+        gap=line.gap,
+    )
+    _check(instruction)
+    if name == "ONBUILD":
+        _check_trigger(instruction, escape)
+    return instruction
+
+
+def bad_line(line: int, why: str, once: str = "") -> BadLine:
+    """An error about a line. `once`: the message for API 1.24, if it differs."""
+    return BadLine(
+        f"dockerfile parse error on line {line}: {why}", line, once=f"dockerfile parse error line {line}: {once or why}"
+    )
+
+
+def _meant(word: str) -> str:
+    """A question with the instruction that is most similar to a misspelt word; "" if none is similar."""
+    near = nearest(word, sorted(INSTRUCTIONS))
+    return f" (did you mean {near}?)" if near else ""
+
+
+def _flags(name: str, rest: str, line: int, escape: str) -> tuple[Flags, str]:
+    """Parse leading `--key=value` words. A single `--` ends the flags."""
+    flags = Flags()
+    while rest.startswith("--"):
+        word = words_of(rest, escape)[0]
+        rest = rest[len(word) :].lstrip()
+        if word == "--":
+            break
+        try:
+            flags.add(name, word)
+        except BadFlag as error:
+            raise bad_line(line, str(error), error.once) from None
+    return flags, rest
+
+
+def _arguments(name: str, rest: str, escape: str) -> tuple[bool, list[str]]:
+    if not rest:
+        return False, []
+    if name in _JSON_OR_TEXT or name in _JSON_OR_WORDS:
+        body, kind = rest, ""
+        if name == "HEALTHCHECK":
+            kind, body = (*_BLANK.split(rest, maxsplit=1), "")[:2]
+        listed = json_list(body)
+        prefix = [kind] if kind else []
+        if listed is not None:
+            return True, prefix + listed
+        return False, prefix + (_BLANK.split(rest) if name in _JSON_OR_WORDS else [body] if body else [])
+    if name in ("ENV", "LABEL"):
+        return False, pairs(name, rest, escape)
+    if name in ("ARG", "EXPOSE", "FROM"):
+        return False, words_of(rest, escape) if name == "ARG" else _BLANK.split(rest)
+    return False, [rest]
+
+
+def json_list(text: str) -> list[str] | None:
+    """A JSON array of strings; None for text that is not a JSON array. Raises InvalidArgument for an array with other
+    values."""
+    if not text.startswith("["):
+        return None
+    try:
+        found = msgspec.json.decode(text)
+    except (msgspec.DecodeError, UnicodeEncodeError):
+        return None
+    if not all(isinstance(item, str) for item in found):
+        raise InvalidArgument(
+            "failed to parse Dockerfile: when using JSON array syntax, arrays must be comprised of strings only"
+        )
+    return list(found)
+
+
+def words_of(text: str, escape: str = "\\") -> list[str]:
+    """Split text at blanks, except within quotes and after an escape."""
+    found: list[str] = []
+    word, quote, at = "", "", 0
+    while at < len(text):
+        char = text[at]
+        if char == escape and quote != "'":
+            word += text[at : at + 2]
+            at += 2
+            continue
+        if quote:
+            quote = "" if char == quote else quote
+        elif char in "'\"":
+            quote = char
+        elif char.isspace():
+            if word:
+                found.append(word)
+            word = ""
+            at += 1
+            continue
+        word += char
+        at += 1
+    return [*found, word] if word else found
+
+
+def pairs(name: str, rest: str, escape: str = "\\") -> list[str]:
+    """The NAME=VALUE words of ENV and LABEL, unchanged. The old form `NAME VALUE ...` gives one word."""
+    words = words_of(rest, escape)
+    if words and "=" not in words[0]:
+        key, _, value = _BLANK.sub(" ", rest, count=1).partition(" ")
+        if not value:
+            raise InvalidArgument(f"failed to parse Dockerfile: {name} must have two arguments")
+        return [f"{key}={value}"]
+    for word in words:
+        if "=" not in word:
+            raise InvalidArgument(
+                f'failed to parse Dockerfile: Syntax error - can\'t find = in "{word}". Must be of the form: name=value'
+            )
+    return words
+
+
+def trigger_of(onbuild: Instruction) -> str:
+    """The instruction inside an ONBUILD, with its heredocs."""
+    return _ONBUILD.sub("", onbuild.text) + "".join(f"\n{each.content}{each.name}" for each in onbuild.documents)
+
+
+def parse_trigger(text: str, line: int) -> Instruction:
+    """Parse a result of `trigger_of` for the FROM in `line`. Raises InvalidArgument."""
+    first, *rest = text.split("\n")
+    documents = _documents(first + " ", rest, 0, line, "\\")
+    return parse_instruction(Line(first if documents else text, line, line, documents))
+
+
+def _check_trigger(instruction: Instruction, escape: str) -> None:
+    text = _ONBUILD.sub("", instruction.text)
+    word = _BLANK.split(text, maxsplit=1)[0].upper()
+    if word == "ONBUILD":
+        raise bad_line(instruction.line, "Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed")
+    if word in ("MAINTAINER", "FROM"):
+        raise bad_line(instruction.line, f"{word} isn't allowed as an ONBUILD trigger")
+    parse_instruction(Line(text, instruction.line, instruction.last, instruction.documents), escape)
+
+
+def _check(instruction: Instruction) -> None:
+    """The number of arguments."""
+    name, args, line = instruction.name, instruction.args, instruction.line
+    if name in ("ADD", "COPY") and len(args) < 2:
+        if not args:
+            raise bad_line(line, f"{name} requires at least two arguments")
+        why = "but only one was provided. Destination could not be determined"
+        raise bad_line(line, f"{name} requires at least two arguments, {why}")
+    if name in _ONE_TEXT and not args:
+        raise bad_line(line, f"{name} requires exactly one argument")
+    if name == "FROM" and not (len(args) == 1 or (len(args) == 3 and args[1].lower() == "as")):
+        raise bad_line(line, "FROM requires either one or three arguments")
+    if name == "SHELL" and not instruction.json:
+        few = "SHELL requires at least one argument"
+        raise bad_line(line, "SHELL requires the arguments to be in JSON form" if args else few)
+    if name in ("ARG", "ENV", "EXPOSE", "LABEL", "ONBUILD", "VOLUME", "HEALTHCHECK", "SHELL") and not args:
+        raise bad_line(line, f"{name} requires at least one argument")
+    if name in ("ARG", "ENV", "LABEL") and any(word.startswith("=") for word in args):
+        raise bad_line(line, f"{name} names can not be blank")

@@ -1,0 +1,229 @@
+"""Reports the progress of a build: as the text of the classic builder, or as BuildKit's steps."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+import msgspec
+
+from base.ids import short_id
+from worker.engine.builder.client import Client, Step
+from worker.engine.builder.dockerfile.parser import Instruction
+from worker.engine.images.platforms import Platform
+from worker.engine.images.progress import Feed, Message, Report
+
+_RED, _PLAIN = "\x1b[91m", "\x1b[0m"
+_SHOWN = frozenset({"RUN", "COPY", "ADD", "WORKDIR"})
+"""Instructions that change files. BuildKit shows only these."""
+_LAYER_IS_HERE = ("Pull complete", "Already exists")
+
+
+class Teller(Protocol):
+    """Reports on one stage. A step ends with `done` or `failed`, or when the next step begins."""
+
+    def begin(self, instruction: Instruction, *, trigger: bool = False) -> None: ...
+
+    def taking(self, image: str) -> None:
+        """The stage's base is this image, which may have to be pulled."""
+        ...
+
+    def pulling(self, message: Message) -> None:
+        """A progress message of a pull."""
+        ...
+
+    def note(self, text: str) -> None:
+        """For readers of text alone."""
+        ...
+
+    def output(self, data: bytes, *, stderr: bool) -> None: ...
+
+    async def room(self) -> None:
+        """Wait for a slow client."""
+        ...
+
+    def making(self) -> None:
+        """The step was not made before, and begins to work."""
+        ...
+
+    def cached(self) -> None: ...
+
+    def done(self, image: str) -> None:
+        """`image`: the step's image; "" if it is not to be shown."""
+        ...
+
+    def failed(self, error: str) -> None: ...
+
+    def built(self, image: str) -> None:
+        """The stage is done, with this image."""
+        ...
+
+
+class TextTeller:
+    """The classic builder's text: `Step 1/3 : …`, ` ---> id`. All stages share one teller, because they are built one
+    after the other."""
+
+    def __init__(self, report: Report, total: int, *, aux: bool) -> None:
+        """`total`: of steps. `aux`: name the image of each stage in a message for programs."""
+        self.report = report
+        self._aux = aux
+        self._total = total
+        self._begun = 0
+
+    def note(self, text: str) -> None:
+        self.report({"stream": text})
+
+    def begin(self, instruction: Instruction, *, trigger: bool = False) -> None:
+        if not trigger:
+            self._begun += 1
+            self.note(f"Step {self._begun}/{self._total} : {instruction.text}")
+            self.note("\n")
+
+    def taking(self, image: str) -> None:
+        return
+
+    def pulling(self, message: Message) -> None:
+        self.report(message)
+
+    def output(self, data: bytes, *, stderr: bool) -> None:
+        text = data.decode("utf-8", "replace")
+        self.note(f"{_RED}{text}{_PLAIN}" if stderr else text)
+
+    async def room(self) -> None:
+        if isinstance(self.report, Feed):
+            await self.report.room()
+
+    def making(self) -> None:
+        return
+
+    def cached(self) -> None:
+        self.note(" ---> Using cache\n")
+
+    def done(self, image: str) -> None:
+        if image:
+            self.note(f" ---> {short_id(image)}\n")
+
+    def failed(self, error: str) -> None:
+        return
+
+    def built(self, image: str) -> None:
+        if self._aux and image:
+            self.report({"aux": {"ID": image}})
+
+
+class Place(msgspec.Struct, frozen=True):
+    """Where a stage stands in a build for several platforms."""
+
+    platform: Platform
+    """The stage's own."""
+    target: Platform
+    """That of the image which needs the stage."""
+    told: set[str]
+    """Titles of steps that the client was told of, common to all platforms."""
+
+    def __str__(self) -> str:
+        return str(self.platform)
+
+    @property
+    def towards(self) -> str:
+        """The title of a step that depends on the target: `linux/amd64->arm64`."""
+        return f"{self}->{'/'.join(filter(None, self.target[1:]))}" if self.target != self.platform else str(self)
+
+
+class StepTeller:
+    """Steps of a `Client`.
+
+    With several platforms, a step that was told of for another platform is shown again only if it does its work again.
+    """
+
+    def __init__(
+        self, client: Client, name: str, instructions: Sequence[Instruction], place: Place | None = None
+    ) -> None:
+        """`name`: the stage's name; "" if there is only one stage."""
+        self._client = client
+        self._place = place
+        self._where = f"{place} " if place is not None else ""
+        self._known = ""
+        self._name = f"{name} " if name else ""
+        self._total = sum(each.name in _SHOWN for each in instructions)
+        self._begun = 0
+        self._step: Step | None = None
+        self.last: Step | None = None
+
+    def begin(self, instruction: Instruction, *, trigger: bool = False) -> None:
+        self.done("")
+        if self._place is not None and instruction.name == "ARG" and "TARGET" in instruction.text:
+            self._where = f"{self._place.towards} "
+        if instruction.name not in _SHOWN:
+            return
+        if trigger:
+            self._open("trigger", _title(instruction))
+            return
+        self._begun += 1
+        self._open(f"{self._begun}/{self._total}", _title(instruction))
+
+    def _open(self, number: str, text: str) -> None:
+        title = f"[{self._where}{self._name}{number}] {text}"
+        if self._place is not None and title in self._place.told:
+            self._known = title
+            return
+        if self._place is not None:
+            self._place.told.add(title)
+        self._show(title)
+
+    def _show(self, title: str) -> None:
+        self._known = ""
+        self._step = self.last = self._client.step(title, inputs=[self.last] if self.last is not None else [])
+
+    def taking(self, image: str) -> None:
+        self._total += 1
+        self._begun += 1
+        self._open(f"{self._begun}/{self._total}", f"FROM {image}")
+
+    def pulling(self, message: Message) -> None:
+        layer, detail = message.get("id", ""), message.get("progressDetail")
+        if self._step is not None and layer and detail is not None:
+            over = message.get("status") in _LAYER_IS_HERE
+            self._step.amount(layer, detail.get("current", 0), detail.get("total", 0), done=over)
+
+    def note(self, text: str) -> None:
+        return
+
+    def output(self, data: bytes, *, stderr: bool) -> None:
+        if self._step is not None:
+            self._step.output(data, stderr=stderr)
+
+    async def room(self) -> None:
+        return
+
+    def making(self) -> None:
+        if self._known:
+            self._show(self._known)
+
+    def cached(self) -> None:
+        self._known = ""
+        if self._step is not None:
+            self._step.cached()
+            self._step = None
+
+    def done(self, image: str) -> None:
+        self._known = ""
+        if self._step is not None:
+            self._step.done()
+            self._step = None
+
+    def failed(self, error: str) -> None:
+        self.making()
+        if self._step is not None:
+            self._step.failed(error)
+            self._step = None
+
+    def built(self, image: str) -> None:
+        return
+
+
+def _title(instruction: Instruction) -> str:
+    """The text of the instruction. A heredoc that is run is shown with its beginning."""
+    if instruction.name != "RUN" or not instruction.documents:
+        return instruction.text
+    return f"{instruction.text} ({instruction.documents[0].text.partition(chr(10))[0]}...)"

@@ -1,0 +1,129 @@
+"""Lists of the packages in a build's result (SBOM), made by the image of a scanner.
+
+By BuildKit's protocol, the scanner finds the result at a path in its environment, and writes statements with SPDX
+documents to another path.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument, NotFound, ShoalError
+from api.types.build import Attestation
+from api.types.mount import Mount
+from worker.engine.builder.client import Client, Step
+from worker.engine.builder.job import Job
+from worker.engine.builder.steps.runner import Command, CommandFailed
+from worker.engine.files.openat2 import open_in_root
+from worker.engine.images.model import platform_of
+from worker.engine.images.platforms import HOST
+from worker.engine.images.progress import silent
+from worker.engine.interfaces import ImageView
+
+_DOCUMENT = "https://spdx.dev/Document"
+_SUFFIX = ".spdx.json"
+_SOURCE, _TARGET = "/run/src/core/sbom", "/run/out"
+_BYTES_MAX = 256 << 20
+
+
+class _Statement(msgspec.Struct):
+    predicate: msgspec.Raw
+    kind: str = msgspec.field(name="predicateType", default="")
+
+
+class _Listener:
+    """Shows the scanner's output in a step."""
+
+    def __init__(self, step: Step) -> None:
+        self._step = step
+
+    def note(self, text: str) -> None:
+        return
+
+    def output(self, data: bytes, *, stderr: bool) -> None:
+        self._step.output(data, stderr=stderr)
+
+    async def room(self) -> None:
+        return
+
+
+async def scan(job: Job, client: Client, images: Sequence[str]) -> dict[str, list[Attestation]]:
+    """The statements about each image. Raises the errors of pulls, and InvalidArgument for a scanner that fails."""
+    name = job.request.scanner
+    scanner = await _scanner(job, name)
+    return {image: await _scan(job, client, name, scanner, image) for image in dict.fromkeys(images)}
+
+
+async def _scanner(job: Job, name: str) -> ImageView:
+    """The scanner's image. It runs on this host, whatever the result is for."""
+    store = job.tools.store
+    try:
+        view = await store.resolve_for(name, HOST)
+    except NotFound:
+        view = await store.resolve(await job.pull(name, None, silent))
+    job.keep(view.id)
+    return view
+
+
+async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: str) -> list[Attestation]:
+    tools, config = job.tools, scanner.config
+    words = [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
+    if not words:
+        raise InvalidArgument(f"scanner {name} does not have cmd")
+    step = client.step(f"[{platform_of(tools.store.index.configs[image]).usual}] generating sbom using {name}")
+    try:
+        async with contextlib.AsyncExitStack() as stack:
+            view = await tools.store.resolve(image)
+            root = await stack.enter_async_context(tools.workspace.root(view.layers, tools.remap))
+            target = await stack.enter_async_context(tools.workspace.directory())
+            command = Command(
+                words=words,
+                env=[f"BUILDKIT_SCAN_SOURCE={_SOURCE}", f"BUILDKIT_SCAN_DESTINATION={_TARGET}/"],
+                mounts=[
+                    Mount(type="bind", source=str(root.merged), target=_SOURCE, read_only=True),
+                    Mount(type="bind", source=str(tools.remap.seen(target)), target=_TARGET),
+                ],
+                tmpfs={"/tmp": "exec"},
+            )
+            async with job.runner.run(scanner.id, command, _Listener(step)):
+                found = await tools.disk.run(_read, target, name)
+    except CommandFailed as error:
+        step.failed(error.message)
+        raise InvalidArgument(f"scanner {name} ended with exit code {error.code}") from error
+    except ShoalError as error:
+        step.failed(error.message)
+        raise
+    step.done()
+    return found
+
+
+def _read(directory: Path, scanner: str) -> list[Attestation]:
+    """The scanner's statements. It may have put links in the directory, which lead nowhere else."""
+    top, found = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), []
+    try:
+        for name in sorted(each for each in os.listdir(top) if each.endswith(_SUFFIX)):
+            with os.fdopen(open_in_root(top, name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+                raw = file.read(_BYTES_MAX + 1)
+            if len(raw) > _BYTES_MAX:
+                raise InvalidArgument(f"scanner {scanner}: {name} is longer than {_BYTES_MAX >> 20} MiB")
+            try:
+                statement = msgspec.json.decode(raw, type=_Statement)
+            except (msgspec.DecodeError, RecursionError) as error:
+                raise InvalidArgument(f"scanner {scanner}: {name} is no statement: {error}") from None
+            if statement.kind != _DOCUMENT:
+                raise InvalidArgument(
+                    f"bundle entry {statement.kind[:80]} does not match required predicate type {_DOCUMENT}"
+                )
+            found.append(Attestation(_DOCUMENT, bytes(statement.predicate), name))
+    except OSError as error:
+        raise InvalidArgument(f"scanner {scanner}: what it wrote can't be read: {error.strerror}") from error
+    finally:
+        os.close(top)
+    if not found:
+        raise InvalidArgument(f"scanner {scanner} wrote no {_SUFFIX} file")
+    return found

@@ -1,0 +1,296 @@
+"""Builds by BuildKit's protocol. The client gets a report about each step, and provides files, secrets and logins when
+a step needs them. Only stages that the target needs are built, and independent stages run at the same time.
+
+Invariant: a build for several platforms reads the Dockerfile and the client's files once, and makes a step once for all
+platforms that have it in common.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Collection, Mapping, Sequence
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotFound, ShoalError
+from api.types.build import DOCKERFILE, LAYOUT, BuildFailed, BuildRequest, Built
+from base.clock import NS, rfc3339nano
+from base.supervise import alongside
+from base.text import whole
+from worker.engine.builder.client import Client
+from worker.engine.builder.context import DEFAULT_DOCKERFILE, IGNORE_FILE, read_dockerfile, read_text_file
+from worker.engine.builder.contexts import Contexts, ignore_file, named_context
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.dependencies import context_paths, stages_for, takes_files
+from worker.engine.builder.dockerfile.lint import checks_of, lint
+from worker.engine.builder.dockerfile.parser import BadLine, parse
+from worker.engine.builder.dockerfile.stages import Plan, Stage, own_platform, plan
+from worker.engine.builder.job import Job, Tools, warn
+from worker.engine.builder.progress import Place, StepTeller
+from worker.engine.builder.sbom import scan
+from worker.engine.builder.stage import StageBuild
+from worker.engine.builder.stagegraph import build, declare_arguments
+from worker.engine.builder.steps.runner import Runner
+from worker.engine.images import reference as references
+from worker.engine.images.platforms import HOST, Platform, for_host, parse_platform, wanted_platform
+from worker.engine.images.progress import Report, silent
+from worker.engine.remotecache.manifest import BuildCache, KnownSteps, steps_within
+
+EPOCH = "SOURCE_DATE_EPOCH"
+"""The build argument with the date of the result, in seconds, for images that are the same each time."""
+EPOCH_MAX = 253_402_300_799
+"""The end of the year 9999."""
+
+
+async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
+    """Build an image, or one for each platform. Raises BuildFailed where lines of the Dockerfile are to blame;
+    InvalidArgument, NotFound."""
+    _date(request)
+    text, ignore = await _texts(tools, request, client)
+    try:
+        parsed = parse(text)
+        todo = plan(parsed, request.target, request.labels)
+        checks = checks_of(parsed, request.build_args)
+    except BadLine as error:
+        raise BuildFailed(error.message, error.line, error.last) from error
+    parts = [_part(todo, each) for each in _each_platform(request, client)]
+    wanted = [stage for stage in todo.stages if any(stage in part.stages for part in parts)]
+    warn(client, checks, lint(parsed, wanted))
+    files = context_paths(wanted, todo.escape)
+    async with contextlib.AsyncExitStack() as stack, tools.store.ingest() as pins:
+        sources = _Sources(tools, stack)
+        job = Job(
+            tools=tools,
+            plan=todo,
+            request=request,
+            arguments=parts[0].arguments,
+            contexts=Contexts(client, stack, tools.disk, named=request.contexts, wanted=files, ignore=ignore),
+            client=client,
+            runner=Runner(tools.containers, request, hidden=True),
+            pins=pins,
+            sources=sources.images,
+            caches=sources.steps,
+            noted=client.noted,
+            checks=checks,
+            classic=False,
+            layouts=partial(sources.layout, client),
+        )
+        stack.push_async_callback(sources.drop, job.stages)
+        needed = takes_files(wanted, todo.escape)
+        async with alongside(job.contexts.ahead()) if needed else contextlib.nullcontext():
+            await sources.find(request, client)
+            for image in sources.images:
+                pins.pin(image)
+            images = await _build(job, parts, client)
+        told = await scan(job, client, images) if request.scanner else {}
+    declared = {word.partition("=")[0] for step in parsed.instructions if step.name == "ARG" for word in step.args}
+    if request.scanner and any(name.startswith("BUILDKIT_SBOM_SCAN_") for name in (*declared, *request.build_args)):
+        client.warn("BUILDKIT_SBOM_SCAN_STAGE and _CONTEXT are not offered: only the result was scanned")
+    declared.add(EPOCH)
+    unused = [name for name in parts[0].arguments.unused() if name not in declared and not name.startswith("BUILDKIT_")]
+    if unused:
+        client.warn(f"One or more build-args [{' '.join(unused)}] were not consumed")
+    built = Built(images[0])
+    if request.platforms:
+        built = for_platforms({part.request.platform: image for part, image in zip(parts, images, strict=True)})
+    return replace(built, stages=job.stages, taken=job.taken, attestations=told)
+
+
+def for_platforms(images: Mapping[str, str]) -> Built:
+    """The result of a build for several platforms."""
+    return Built(for_host(images), images)
+
+
+class _Part(msgspec.Struct, frozen=True):
+    """The part of a build for one platform."""
+
+    request: BuildRequest
+    arguments: BuildArguments
+    stages: Sequence[Stage]
+
+
+def _each_platform(request: BuildRequest, client: Client) -> list[BuildRequest]:
+    """A request for each platform. Raises InvalidArgument."""
+    if not request.platforms:
+        return [request]
+    found: dict[str, BuildRequest] = {}
+    for text in request.platforms:
+        platform = wanted_platform(text) or HOST
+        name = str(platform.usual)
+        if name in found:
+            client.warn(f'Duplicate platform result requested "{name}"')
+        found[name] = replace(request, platform=name, platforms=())
+    return list(found.values())
+
+
+def _part(todo: Plan, request: BuildRequest) -> _Part:
+    target = wanted_platform(request.platform) or HOST
+    arguments = BuildArguments(request.build_args, automatic(HOST, target.usual, request.target))
+    declare_arguments(arguments, todo)
+    stages = stages_for(
+        todo, todo.stages[-1], arguments.meta(), lambda name: named_context(request.contexts, name) is not None
+    )
+    return _Part(request, arguments, stages)
+
+
+async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
+    """Build for all platforms at once; returns the images."""
+    if len(parts) == 1 and not job.request.platforms:
+        last = await build(job, parts[0].stages, lambda stage: _teller(client, job, stage), at_once=True)
+        return [await _dated(job, last)]
+    told: set[str] = set()
+    made: dict[str, str] = {}
+    quiet = replace(job.checks, skipped=frozenset({"all"}))
+
+    async def one(number: int, part: _Part) -> str:
+        checks = quiet if number else job.checks  # the platforms share their warnings
+        own = replace(job, request=part.request, arguments=part.arguments, made=made, checks=checks)
+        last = await build(own, part.stages, lambda stage: _teller(client, own, stage, told), at_once=True)
+        return await _dated(own, last)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            building = [
+                group.create_task(one(number, part), name=f"build {part.request.platform}")
+                for number, part in enumerate(parts)
+            ]
+    except BaseExceptionGroup as errors:
+        raise errors.exceptions[0] from errors.exceptions[0].__cause__
+    return [task.result() for task in building]
+
+
+def _date(request: BuildRequest) -> str:
+    """When the result shall have been made; empty for now. Raises InvalidArgument."""
+    text = request.build_args.get(EPOCH)
+    if not text:
+        return ""
+    seconds = whole(text)
+    if seconds is None or seconds > EPOCH_MAX:
+        raise InvalidArgument(f"invalid {EPOCH}: {text!r} is no number of seconds")
+    return rfc3339nano(seconds * NS)
+
+
+async def _dated(job: Job, last: StageBuild) -> str:
+    """The image of a stage, with the date that the user wants."""
+    moment = _date(job.request)
+    if not moment:
+        return last.state.image
+    image = await job.tools.committer.date(last.state.image, last.older, moment)
+    job.pins.pin(image)
+    job.stages.append(image)
+    return image
+
+
+async def _texts(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
+    """The Dockerfile, and the patterns for the build context; None without a build context."""
+    async with alongside(ignore_file(client, tools.disk)) as common:
+        text, own = await _dockerfile(tools, request, client)
+        if own is not None:
+            return text, own
+        try:
+            return text, await common
+        except NotFound:
+            return text, None
+
+
+async def _dockerfile(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
+    """The Dockerfile, and the patterns of its own .dockerignore (`Dockerfile.dockerignore`); None without this file."""
+    name = request.dockerfile or DEFAULT_DOCKERFILE
+    wanted = [name, name + IGNORE_FILE, *([] if request.dockerfile else [name.lower()])]
+    async with client.directory(DOCKERFILE, only=wanted) as files:
+        path, text = await tools.disk.run(read_dockerfile, files, request.dockerfile)
+        return text, await tools.disk.run(read_text_file, files, path + IGNORE_FILE)
+
+
+def _teller(client: Client, job: Job, stage: Stage, told: set[str] | None = None) -> StepTeller:
+    """`told`: see `Place`; None for a build for one platform."""
+    name = stage.name or (f"stage-{stage.index}" if len(job.plan.stages) > 1 else "")
+    if told is None:
+        return StepTeller(client, name, stage.steps)
+    target = own = parse_platform(job.request.platform)
+    with contextlib.suppress(InvalidArgument):  # the stage itself will say so
+        own = (wanted_platform(own_platform(stage, job.arguments)) or target).usual
+    return StepTeller(client, name, stage.steps, Place(own, target, told))
+
+
+class _Sources:
+    """The caches that the user names."""
+
+    def __init__(self, tools: Tools, stack: contextlib.AsyncExitStack) -> None:
+        """`stack`: keeps the sessions with registries until the build ends."""
+        self._tools = tools
+        self._stack = stack
+        self._brought: set[str] = set()
+        """Images of caches and of the client, which are here for this build alone."""
+        self.images: list[str] = []
+        self.steps: list[KnownSteps] = []
+
+    async def find(self, request: BuildRequest, client: Client) -> None:
+        """Absent images and caches are pulled, and passed over when the pull fails."""
+        for name in request.cache_from:
+            try:
+                try:
+                    await self._use(self._tools.store.index.get(name))
+                except NotFound:
+                    await self._pull(name, client)
+            except ShoalError as error:
+                client.warn(f"no cache from {name}: {error.message}")
+        for directory, digest in request.client_caches.items():
+            try:
+                if not await self._take(self._tools.registries.read_cache(client.caches(directory), digest)):
+                    raise InvalidArgument("that is no build cache")
+            except ShoalError as error:
+                client.warn(f"no cache from {directory}: {error.message}")
+        for settings in request.service_caches:
+            try:
+                before = set(self._tools.store.index.images)
+                for cache in await self._tools.registries.fetch_service_caches(settings, self._stack):
+                    self._add(cache, before)
+            except ShoalError as error:
+                client.warn(f"no cache from GitHub's cache service: {error.message}")
+
+    async def layout(self, client: Client, address: str, platform: Platform, report: Report) -> str:
+        """Bring an image from a directory of the client's; returns its id."""
+        directory, _, digest = address.removeprefix(LAYOUT).partition("@")
+        before = set(self._tools.store.index.images)
+        shelf = client.layout(directory.partition(":")[0])
+        image = await self._tools.registries.read_image(shelf, digest, platform, report)
+        self._brought.update({image} - before)
+        return image
+
+    async def _pull(self, name: str, client: Client) -> None:
+        registries = self._tools.registries
+        login = await client.login(references.parse(name).tagged().domain)
+        if not await self._take(registries.fetch_cache(name, login, silent, self._stack)):
+            await self._use(await registries.pull(name, login, silent))
+
+    async def _use(self, image: str) -> None:
+        """Take the steps of an image."""
+        self.images.append(image)
+        steps = steps_within(await self._tools.store.config_bytes(image))
+        self.steps += [steps] if steps is not None else []
+
+    async def _take(self, reading: Awaitable[BuildCache | None]) -> bool:
+        """Take the steps of a cache; False if it is none. Raises the errors of `reading`."""
+        before = set(self._tools.store.index.images)
+        cache = await reading
+        if cache is None:
+            return False
+        self._add(cache, before)
+        return True
+
+    def _add(self, cache: BuildCache, before: Collection[str]) -> None:
+        """`before`: the images of this host before the cache was read."""
+        self._brought.update(set(cache.images).difference(before))
+        self.images += cache.images
+        self.steps.append(cache.steps)
+
+    async def drop(self, needed: Collection[str]) -> None:
+        """Remove the images of caches, but for those that became results, or that another build uses."""
+        for image in sorted(self._brought.difference(needed)):
+            if not self._tools.store.pins[image]:
+                with contextlib.suppress(ShoalError):
+                    await self._tools.store.remove(image)

@@ -1,0 +1,156 @@
+"""The digest of copied files as BuildKit computes it for the keys of its caches. Blocking.
+
+It covers names, modes, owners, extended attributes, targets of links and contents, but no times.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import posixpath
+import stat
+from collections.abc import Iterable, Mapping, Sequence
+
+from worker.engine.builder.cachekey import absolute
+from worker.engine.builder.dockerfile.globs import may_match_nothing
+from worker.engine.files.openat2 import open_directory, open_in_root
+from worker.engine.remotecache.chains import digest_of
+
+_CHUNK = 1 << 20
+_KINDS = {stat.S_IFLNK: 2, stat.S_IFCHR: 3, stat.S_IFBLK: 4, stat.S_IFDIR: 5, stat.S_IFIFO: 6}
+"""As in tar archives; all else is a file."""
+_UNSEEN = ("security.", "system.", "com.apple.", "trusted.overlay.")
+"""Extended attributes that don't count, but for capabilities."""
+
+
+def checksum(root: int, found: Mapping[str, Sequence[str]], *, sent: bool) -> str:
+    """The digest of all sources of one place; "" for sources without a digest that is safe to rely on.
+
+    Args:
+        found: the paths that each path or pattern stands for, relative to the root.
+        sent: the files are a client's: they have no owners, and their top directory has no attributes.
+    """
+    look = _Look(root, sent=sent)
+    patterns = {absolute(text): paths for text, paths in found.items() if may_match_nothing(text)}
+    plain = {absolute(text) for text in found if not may_match_nothing(text)}
+    apart = [path for path in plain if not any(path != each and _is_below(path, each) for each in plain)]
+    digests = [
+        look.matching(patterns[path]) if path in patterns else look.followed(path.lstrip("/"))
+        for path in sorted([*apart, *patterns])
+    ]
+    return digest_of("\0".join(digests).encode()) if all(digests) else ""
+
+
+def _is_below(path: str, directory: str) -> bool:
+    return path.startswith(directory.rstrip("/") + "/")
+
+
+class _Directory:
+    """A directory whose digest is being computed."""
+
+    def __init__(self, header: str, entries: Iterable[tuple[bytes, str]]) -> None:
+        """`entries`: names with digests; "" stands for that of a directory."""
+        self.entries = iter(entries)
+        self.hasher = hashlib.sha256(b"\0" + header.encode())
+
+
+class _Look:
+    def __init__(self, root: int, *, sent: bool) -> None:
+        self._root = root
+        self._sent = sent
+
+    def followed(self, path: str) -> str:
+        """The digest of a file, or of a directory with all that is in it. Links to them are followed."""
+        fd = open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)
+        try:
+            info = os.fstat(fd)
+            return self._tree(fd, top=not path) if stat.S_ISDIR(info.st_mode) else self._digest(fd, info)
+        finally:
+            os.close(fd)
+
+    def _tree(self, fd: int, *, top: bool) -> str:
+        header, entries = self._read(fd, "")
+        names = [""]
+        pending = [_Directory(digest_of(b"") if top and self._sent else header, entries)]
+        while True:  # a list, not recursion: a hostile context may be thousands of directories deep
+            here = pending[-1]
+            for raw, digest in here.entries:
+                here.hasher.update(b"\0" + raw + digest.encode())
+                if not digest:
+                    names.append(os.fsdecode(raw))
+                    pending.append(_Directory(*self._read(fd, "/".join(names[1:]))))
+                    break
+            else:
+                names.pop()
+                pending.pop()
+                made = f"sha256:{here.hasher.hexdigest()}"
+                if not pending:
+                    return made
+                pending[-1].hasher.update(made.encode())
+
+    def matching(self, paths: Sequence[str]) -> str:
+        """The digest of the files behind a pattern; "" if one of them is a directory: then different trees can have the
+        same digest, as BuildKit makes it."""
+        parts = []
+        for path in sorted(paths, key=_place):
+            fd = open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)
+            try:
+                info = os.fstat(fd)
+                if stat.S_ISDIR(info.st_mode):
+                    return ""
+                parts.append(os.fsencode(posixpath.basename(path)) + self._digest(fd, info).encode())
+            finally:
+                os.close(fd)
+        return digest_of(b"\0".join(parts))
+
+    def _read(self, root: int, path: str) -> tuple[str, list[tuple[bytes, str]]]:
+        """The digest of a directory's own attributes, and what is in it: see `_Directory`."""
+        fd = open_directory(root, path)
+        try:
+            entries = [(os.fsencode(name), self._entry(fd, name)) for name in os.listdir(fd)]
+            return self._digest(fd, os.fstat(fd)), sorted(entries)
+        finally:
+            os.close(fd)
+
+    def _entry(self, directory: int, name: str) -> str:
+        info = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        if stat.S_ISDIR(info.st_mode):
+            return ""
+        regular = stat.S_ISREG(info.st_mode)
+        flags = os.O_RDONLY | os.O_NOFOLLOW if regular else os.O_PATH | os.O_NOFOLLOW
+        fd = os.open(name, flags | os.O_CLOEXEC, dir_fd=directory)
+        try:
+            return self._digest(fd, info, os.readlink(name, dir_fd=directory) if stat.S_ISLNK(info.st_mode) else "")
+        finally:
+            os.close(fd)
+
+    def _digest(self, fd: int, info: os.stat_result, target: str = "") -> str:
+        """`target`: of a link."""
+        regular = stat.S_ISREG(info.st_mode)
+        device = stat.S_ISCHR(info.st_mode) or stat.S_ISBLK(info.st_mode)
+        user, group = (0, 0) if self._sent else (info.st_uid, info.st_gid)
+        about = {
+            "name": "",
+            "mode": stat.S_IMODE(info.st_mode),
+            "uid": user,
+            "gid": group,
+            "size": info.st_size if regular else 0,
+            "typeflag": _KINDS.get(stat.S_IFMT(info.st_mode), 0),
+            "linkname": target,
+            "uname": "",
+            "gname": "",
+            "devmajor": os.major(info.st_rdev) if device else 0,
+            "devminor": os.minor(info.st_rdev) if device else 0,
+        }
+        hasher = hashlib.sha256(os.fsencode("".join(f"{name}{value}" for name, value in about.items())))
+        for name in sorted(os.listxattr(f"/proc/self/fd/{fd}")) if not target else ():
+            if name == "security.capability" or not name.startswith(_UNSEEN):
+                hasher.update(os.fsencode(name) + os.getxattr(f"/proc/self/fd/{fd}", name))
+        while regular and (data := os.read(fd, _CHUNK)):
+            hasher.update(data)
+        return f"sha256:{hasher.hexdigest()}"
+
+
+def _place(path: str) -> bytes:
+    """Puts paths in BuildKit's order: what is in a directory comes right after it."""
+    return os.fsencode(path.replace("/", "\0"))

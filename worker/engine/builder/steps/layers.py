@@ -1,0 +1,313 @@
+"""Images on images: how the steps of a stage are found in the cache, or made."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument, NotFound, ShoalError, Upstream
+from api.types.build import LAYOUT
+from base.clock import ZERO_TIME
+from base.ids import short_id
+from worker.engine.builder.cache import find_cached, find_named, is_below, key_of
+from worker.engine.builder.cachekey import UNKNOWN, Files, base_image
+from worker.engine.builder.dockerfile.evaluate import NOP, Config, State, shell_of
+from worker.engine.builder.job import Job
+from worker.engine.builder.progress import Teller
+from worker.engine.builder.steps.committer import NewImage
+from worker.engine.builder.steps.workspace import MountedRoot
+from worker.engine.images import reference as references
+from worker.engine.images.model import platform_of
+from worker.engine.images.platforms import HOST, Platform
+from worker.engine.images.progress import Report
+from worker.engine.interfaces import ImageView
+from worker.engine.remotecache.manifest import MadeStep
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """Where `--from` takes files from."""
+
+    layers: Sequence[Path]
+    """Lowest first."""
+    image: str = ""
+    """The image's id; "" for a directory of the client."""
+    files: Files = UNKNOWN
+
+
+class Layering:
+    """The images of one stage. `state` has the newest image."""
+
+    def __init__(
+        self,
+        job: Job,
+        state: State,
+        teller: Teller,
+        stage_image: Callable[[str], Awaitable[tuple[str, Files] | None]],
+        *,
+        cached: bool,
+    ) -> None:
+        """
+        Args:
+            stage_image: returns an earlier stage's image with its keys, by name or number; None for an unknown stage.
+            cached: use the cache.
+        """
+        self.job = job
+        self.state = state
+        self.teller = teller
+        self.platform: Platform | None = None
+        self.relabelled = False
+        """The base is for another platform than the stage. What is made of it counts as the stage's."""
+        self.triggered = False
+        """The present steps come from the base image's ONBUILD instructions, so their needs were not known before."""
+        self.files = UNKNOWN
+        """The keys of the newest image's files."""
+        self.made = False
+        """A step that caches can have was found in none."""
+        self._stage_image = stage_image
+        self._cached = cached
+        self._sources = job.sources
+
+    def stand_on(self, image: str) -> None:
+        self.state.image = image
+        self.job.keep(image)
+
+    @contextlib.asynccontextmanager
+    async def turn(
+        self, command: list[str], container_config: Config | None = None, files: Files | None = None
+    ) -> AsyncIterator[bool]:
+        """Keep other builds from making the same step for the time of a `with` block. Yields True if the step was found
+        in the cache and is done. `files`: the keys of what the step makes; None for a step that changes no files."""
+        async with self._turn(command, container_config or {**self.state.config, "Cmd": command}, files) as done:
+            yield done
+        if files is not None and files is not self.files:
+            self._stand_for(files)
+
+    async def foreseen(self, files: Files) -> str | None:
+        """The image of a step whose sources are not here; None if no cache has it."""
+        command = self.nothing(f"{NOP}COPY {files.keys[0].id}")
+        return await self._adopted(files, command, {**self.state.config, "Cmd": command})
+
+    def take(self, image: str, files: Files) -> None:
+        """Go on from an image that `foreseen` has found."""
+        self._take(image)
+        self._stand_for(files)
+
+    def _stand_for(self, files: Files) -> None:
+        self.files = files
+        self._note(files)
+
+    def _note(self, files: Files) -> None:
+        """Remember the newest image's files for caches."""
+        job, chains = self.job, self._chains()
+        if job.noted is not None and chains:
+            created = job.tools.store.index.configs[self.state.image].created or ZERO_TIME
+            job.noted.steps += [MadeStep(key, chains[-1], created) for key in files.keys]
+
+    @contextlib.asynccontextmanager
+    async def _turn(self, command: list[str], container_config: Config, files: Files | None) -> AsyncIterator[bool]:
+        made = self.job.made
+        if not self._cached and made is None:
+            self.made |= files is not None and files.in_caches
+            yield False
+            return
+        platform = self.platform or HOST
+        about = msgspec.json.encode([self.state.image, str(platform), key_of(container_config)], order="sorted")
+        key = hashlib.sha256(about).hexdigest()
+        async with self.job.tools.steps.of(key):
+            if made is not None and key in made:
+                self._take(made[key])
+                yield True
+                return
+            done = self._cached and await self._found(command, container_config, files)
+            if not done:
+                self.made |= files is not None and files.in_caches
+                self.teller.making()
+            yield done
+            if made is not None:
+                made[key] = self.state.image
+
+    async def _found(self, command: list[str], container_config: Config, files: Files | None) -> bool:
+        job = self.job
+        index = job.tools.store.index
+        found = find_cached(
+            index, self.state.image, container_config, self.platform or HOST, relabelled=self.relabelled
+        )
+        named_only = job.classic and bool(job.request.cache_from)
+        if found is None or (named_only and not is_below(index, found, self._sources)):
+            found = await self._taken_over(command, container_config)
+        if found is None and files is not None:
+            found = await self._adopted(files, command, container_config)
+        if found is None:
+            return False
+        self._take(found)
+        return True
+
+    def _take(self, found: str) -> None:
+        """Go on from the image of the same step, made before."""
+        self.teller.cached()
+        self.stand_on(found)
+        self.state.config["Image"] = found
+
+    async def _taken_over(self, command: list[str], container_config: Config) -> str | None:
+        """The image of this step, made from one of the user's cache images; None if none of them contains the step."""
+        tools = self.job.tools
+        created_by = " ".join(command)
+        source = find_named(tools.store.index, self.state.image, created_by, self._sources, self.platform)
+        if source is None:
+            return None
+        self._sources = [source]  # later steps may only continue the same history
+        return await tools.committer.take_over(self._wish(command, container_config), source)
+
+    async def _adopted(self, files: Files, command: list[str], container_config: Config) -> str | None:
+        """The image of this step, made with the step's files from a cache; None if no cache has them."""
+        tools = self.job.tools
+        for steps in self.job.caches:
+            try:
+                known = next((each for key in files.keys if (each := steps.find(key)) is not None), None)
+                if known is not None:
+                    bring = partial(tools.registries.bring, steps, known)
+                    image = await tools.committer.adopt(self._wish(command, container_config), known, bring)
+                    if image is not None:
+                        return image
+            except ShoalError as error:
+                self.job.client.warn(f"a step of a cache can't be used: {error.message}")
+        return None
+
+    def _wish(self, command: list[str], container_config: Config) -> NewImage:
+        """An image for the step, with layers from elsewhere."""
+        return NewImage(
+            self.state.image,
+            self.state.config,
+            container_config,
+            " ".join(command),
+            author=self.state.author,
+            platform=self.platform or HOST,
+            relabelled=self.relabelled,
+        )
+
+    async def commit_root(self, command: list[str], root: MountedRoot) -> None:
+        """Make the step's image from the changes in a root. The root can't be used afterwards."""
+        workspace = self.job.tools.workspace
+        unmounted = await workspace.unmount(root)
+        await self.commit(command, upper=root.upper, give=unmounted)
+        if root.aside.lent:
+            workspace.borrowing.add(self._chains()[-1])
+
+    def may_lend(self) -> bool:
+        """Whether the next layer may contain hard links to files of the client's directories, instead of copies. Only
+        one layer of an image may have such links: `cp` refuses to copy a file onto another name of the same file."""
+        return self.job.tools.workspace.borrowing.isdisjoint(self._chains())
+
+    def _chains(self) -> Sequence[str]:
+        images = self.job.tools.store.index.images
+        return images[self.state.image].chains if self.state.image else ()
+
+    async def commit(
+        self,
+        command: list[str],
+        container_config: Config | None = None,
+        *,
+        upper: Path | None = None,
+        give: bool = False,
+        container: str = "",
+        without: Sequence[str] = (),
+    ) -> None:
+        """Make the image of a step. `without`: mount points to leave out, see `NewImage`."""
+        state = self.state
+        container_config = container_config or {**state.config, "Cmd": command}
+        image = await self.job.tools.committer.commit(
+            NewImage(
+                parent=state.image,
+                config=state.config,
+                container_config={**container_config, "Hostname": short_id(container)},
+                created_by=" ".join(command),
+                upper=upper,
+                without=without,
+                give=give,
+                container=container,
+                author=state.author,
+                platform=self.platform or HOST,
+                relabelled=self.relabelled,
+                built=True,
+            )
+        )
+        if self.job.classic:
+            self.job.tools.store.publish("create", image, image)
+        self.stand_on(image)
+        state.config = {**state.config, "Image": image}
+
+    @contextlib.asynccontextmanager
+    async def root(self) -> AsyncIterator[MountedRoot]:
+        """A writable root over the stage's image."""
+        layers: Sequence[Path] = ()
+        if self.state.image:
+            layers = (await self.job.tools.store.resolve(self.state.image)).layers
+        async with self.job.tools.workspace.root(layers) as root:
+            yield root
+
+    def nothing(self, comment: str) -> list[str]:
+        """The history text of a step without a command."""
+        return [*shell_of(self.state.config), comment]
+
+    # --- other images ---
+
+    async def image(self, name: str, report: Report, *, pull: bool) -> ImageView:
+        """An image for the stage's platform. It is pulled if this host lacks it, or if `pull` is set."""
+        view = await self._image(name, report, pull=pull)
+        self.job.taken.images[name, view.id] = None
+        return view
+
+    async def _image(self, name: str, report: Report, *, pull: bool) -> ImageView:
+        store = self.job.tools.store
+        if self.job.layouts is not None and name.startswith(LAYOUT):
+            return await store.resolve(await self.job.layouts(name, self.platform or HOST, report))
+        if not pull:
+            with contextlib.suppress(NotFound):
+                view = await store.resolve_for(name, self.platform or HOST)
+                if self.platform is None or self.platform.takes(platform_of(store.index.configs[view.id])):
+                    return view
+        return await store.resolve(await self.job.pull(name, self.platform, report))
+
+    async def origin(self, name: str) -> Origin:
+        """The object that `--from` names: a context of the client, another stage, or an image, which may be pulled."""
+        job, context = self.job, self.job.contexts.find(name, self.platform)
+        named = context.image if context is not None else ""
+        if context is not None and not named:
+            return Origin([await job.contexts.get(context.name)])
+        stage = None if named else await self._stage_image(name)
+        if stage is not None and not stage[0]:
+            raise InvalidArgument(f"invalid from flag value {name}: the stage made no image")
+        try:
+            if stage is not None:
+                view, files = await job.tools.store.resolve(stage[0]), stage[1]
+            else:
+                view = await self.image(named or name, self.teller.pulling, pull=False)
+                files = self.files_of(view.id)
+        except (NotFound, Upstream) as error:
+            raise type(error)(f"invalid from flag value {name}: {error.message}") from error
+        job.keep(view.id)
+        return Origin(view.layers, view.id, files)
+
+    def files_of(self, image: str) -> Files:
+        """The keys of an image's files."""
+        if not self.job.keyed:
+            return UNKNOWN
+        index = self.job.tools.store.index
+        digests = [
+            references.parse(key).digest for key in index.references if "@" in key and image in index.images_of(key)
+        ]
+        chains = index.images[image].chains
+        return base_image(chains[-1] if chains else "", digests, (self.platform or HOST).usual)
+
+
+def opened(stack: contextlib.AsyncExitStack | contextlib.ExitStack, directory: Path) -> int:
+    """A descriptor of the directory until the stack is closed."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    stack.callback(os.close, fd)
+    return fd

@@ -1,0 +1,270 @@
+"""The mounts of a RUN: directories of the context and of other images, caches, secrets, ssh agents, memory.
+
+Invariant: every source is resolved inside its own directory. The container gets a path without links, to which no other
+program writes. Secrets are only in memory, never in a record. Mount points that the image lacked are left out of the
+layer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import stat
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument, NotFound
+from api.types.mount import Mount
+from worker.engine.builder.cachekey import Copied, Files, in_order
+from worker.engine.builder.dockerfile.evaluate import SCRIPT_PLACE
+from worker.engine.builder.dockerfile.mountflags import MountWish
+from worker.engine.builder.steps import sources
+from worker.engine.builder.steps.contenthash import checksum
+from worker.engine.builder.steps.layers import Layering, Origin, opened
+from worker.engine.containers.rootfs.inroot import resolved
+from worker.engine.files.openat2 import open_in_root
+from worker.engine.files.tree import copy_tree
+
+
+class Prepared(msgspec.Struct):
+    """The mounts in the form for a container."""
+
+    mounts: list[Mount] = msgspec.field(default_factory=list)
+    tmpfs: dict[str, str] = msgspec.field(default_factory=dict)
+    env: list[str] = msgspec.field(default_factory=list)
+    places: list[str] = msgspec.field(default_factory=list)
+    """Mount points that the image lacks, deepest first."""
+
+
+class Mounting:
+    """The mounts of one step. They stay until `stack` is closed."""
+
+    def __init__(self, layers: Layering, wishes: Sequence[MountWish], stack: contextlib.AsyncExitStack) -> None:
+        self._layers = layers
+        self._job = layers.job
+        self._wishes = wishes
+        self._stack = stack
+        self._origins: dict[str, Origin] = {}
+        self._memory: Path | None = None
+
+    async def words(self) -> list[str]:
+        """A description of the mounts for the history, by which the cache finds the step. The content of caches and
+        secrets is not part of it."""
+        found = []
+        for wish in self._wishes:
+            if wish.origin:  # resolved now, because building another stage takes the locks of its steps
+                await self._origin(wish.origin)
+            word = f"--mount=type={wish.kind},target={wish.target}"
+            if wish.kind == "bind":
+                word += f",source={wish.source or '.'},{await self._digest(wish)}"
+            elif wish.env:
+                word += f",env={wish.env}"
+            found.append(word + (f",id={wish.id}" if wish.id != wish.target else ""))
+        return found
+
+    async def _origin(self, name: str) -> Origin:
+        """`name`: "" is the build context."""
+        if name not in self._origins:
+            if name:
+                self._origins[name] = await self._layers.origin(name)
+            else:
+                self._origins[""] = Origin([await self._job.contexts.get(whole=self._layers.triggered)])
+        return self._origins[name]
+
+    async def _digest(self, wish: MountWish) -> str:
+        origin, tools = await self._origin(wish.origin), self._job.tools
+        whole = wish.source.strip("/") in ("", ".")
+        if origin.image and whole:
+            return origin.image
+        async with contextlib.AsyncExitStack() as stack:
+            root = origin.layers[0]
+            if origin.image:
+                root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
+            found = await tools.disk.run(
+                sources.find_sources, opened(stack, root), "/" if whole else _literal(wish.source),
+                what="RUN --mount", unpack=False, from_context=not wish.origin, owned=True, strict=False,
+            )  # fmt: skip
+            return sources.combined_digest(found)
+
+    async def copied(self, foreseen: Mapping[str, Files] | None = None) -> dict[str, Copied]:
+        """The mounted files by origin, for keys. `foreseen`: origins that are not here."""
+        paths: dict[str, list[str]] = {}
+        for wish in in_order(self._wishes):
+            if wish.kind == "bind":
+                paths.setdefault(wish.origin, []).append(wish.source)
+        known = foreseen or {}
+        return {
+            name: Copied(known[name], each) if name in known else await self._copied(await self._origin(name), each)
+            for name, each in paths.items()
+        }
+
+    async def _copied(self, origin: Origin, paths: Sequence[str]) -> Copied:
+        tools = self._job.tools
+        found = {path or "/": [path] for path in paths}
+        async with contextlib.AsyncExitStack() as stack:
+            root = origin.layers[0]
+            if origin.image:
+                root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
+            content = await tools.disk.run(checksum, opened(stack, root), found, sent=not origin.image)
+        return Copied(origin.files, paths, content)
+
+    # --- when the step really runs ---
+
+    async def prepare(self, script: str, command: str) -> Prepared:
+        """`script`: the content of `SCRIPT_PLACE`; "" for none. `command`: the step's text, to describe caches in
+        lists."""
+        done = Prepared()
+        if script:
+            file = await self._in_memory(script.encode("utf-8", "surrogateescape"), 0o755, 0, 0)
+            done.mounts.append(_bound(file, SCRIPT_PLACE, writable=False))
+        # all steps lock caches in the same order, so none can block another for ever
+        for wish in sorted(self._wishes, key=lambda wish: (wish.sharing == "locked", wish.id)):
+            if wish.kind == "bind":
+                done.mounts.append(_bound(await self._source(wish), wish.target, writable=wish.writable))
+            elif wish.kind == "cache":
+                done.mounts.append(_bound(await self._cache(wish, command), wish.target, writable=wish.writable))
+            elif wish.kind == "tmpfs":
+                done.tmpfs[wish.target] = "exec" + (f",size={wish.size}" if wish.size else "")
+            elif wish.kind == "secret":
+                await self._secret(wish, done)
+            else:
+                await self._agent(wish, done)
+        targets = [*(mount.target for mount in done.mounts), *done.tmpfs]
+        if targets:
+            async with self._layers.root() as root:
+                done.places = await self._job.tools.disk.run(_missing, root.merged, targets)
+        return done
+
+    async def _source(self, wish: MountWish) -> Path:
+        """The directory or file to mount. Changes to it are lost after the step."""
+        origin, tools = await self._origin(wish.origin), self._job.tools
+        root = tools.remap.seen(origin.layers[0])
+        if origin.image or wish.writable:
+            made = await self._stack.enter_async_context(tools.workspace.root(origin.layers, tools.remap))
+            root = made.merged
+        return await tools.disk.run(_within, root, wish.source)
+
+    async def _cache(self, wish: MountWish, command: str) -> Path:
+        tools, owner = self._job.tools, f"{wish.uid}:{wish.gid}:{wish.mode:o}"
+        key, start = "\0".join((wish.id, owner)), None
+        if wish.origin:
+            origin = await self._origin(wish.origin)
+            key = "\0".join((key, origin.image or wish.origin, wish.source))
+            async with tools.workspace.root(origin.layers) as root:
+                start = await tools.disk.run(_within, root.merged, wish.source)
+                return await self._taken(wish, key, command, start)
+        return await self._taken(wish, key, command, start)
+
+    async def _taken(self, wish: MountWish, key: str, command: str, start: Path | None) -> Path:
+        caches = self._job.tools.caches
+        about = f"cached mount {wish.target} from exec {command}"
+        fill = functools.partial(_fill, wish, start)
+        place = await self._stack.enter_async_context(caches.take(key, wish.sharing, about, fill))
+        return self._job.tools.remap.seen(place)
+
+    async def _secret(self, wish: MountWish, done: Prepared) -> None:
+        data = await self._job.client.secret(wish.id)
+        if data is None:
+            if wish.required:
+                raise InvalidArgument(f"secret {wish.id}: not found")
+            return
+        if wish.env:
+            if b"\0" in data:
+                raise InvalidArgument(f"secret {wish.id} has a NUL, and can't be a variable")
+            done.env.append(f"{wish.env}={os.fsdecode(data)}")
+        if wish.target:
+            file = await self._in_memory(data, wish.mode, wish.uid, wish.gid)
+            done.mounts.append(_bound(file, wish.target, writable=False))
+
+    async def _agent(self, wish: MountWish, done: Prepared) -> None:
+        try:
+            socket = await self._stack.enter_async_context(self._job.client.agent(wish.id))
+        except NotFound as error:
+            if wish.required:
+                raise InvalidArgument(f"unset ssh forward key {wish.id}: {error.message}") from error
+            return
+        await self._job.tools.disk.run(_give, socket, wish.mode, *self._owner(wish.uid, wish.gid))
+        done.mounts.append(_bound(socket, wish.target, writable=True))
+        if not any(entry.startswith("SSH_AUTH_SOCK=") for entry in done.env):
+            done.env.append(f"SSH_AUTH_SOCK={wish.target}")
+
+    def _owner(self, uid: int, gid: int) -> tuple[int, int]:
+        """The ids for files outside the data root."""
+        return self._job.tools.remap.ids.outside(uid, gid)
+
+    async def _in_memory(self, data: bytes, mode: int, uid: int, gid: int) -> Path:
+        if self._memory is None:
+            self._memory = await self._stack.enter_async_context(self._job.tools.workspace.memory())
+        return await self._job.tools.disk.run(_write, self._memory, data, mode, *self._owner(uid, gid))
+
+
+def _bound(source: Path, target: str, *, writable: bool) -> Mount:
+    return Mount(type="bind", source=str(source), target=target, read_only=not writable)
+
+
+def _literal(path: str) -> str:
+    """A pattern that matches only this path."""
+    return "".join(f"\\{char}" if char in "*?[\\" else char for char in path)
+
+
+def _within(root: Path, path: str) -> Path:
+    """Where a path leads within the directory. Raises InvalidArgument."""
+    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fd = open_in_root(top, path or ".", os.O_PATH)
+    except OSError as error:
+        raise InvalidArgument(f"the source of a mount can't be had: {path}: {sources.reason_of(error)}") from None
+    finally:
+        os.close(top)
+    try:
+        return Path(os.readlink(f"/proc/self/fd/{fd}"))
+    finally:
+        os.close(fd)
+
+
+def _fill(wish: MountWish, start: Path | None, place: Path) -> None:
+    place.mkdir(0o700)
+    if start is not None:
+        source, target = (os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) for path in (start, place))
+        try:
+            copy_tree(source, target)
+        finally:
+            os.close(source)
+            os.close(target)
+    if start is None or (wish.uid, wish.gid, wish.mode) != (0, 0, 0o755):
+        _give(place, wish.mode, wish.uid, wish.gid)
+
+
+def _give(path: Path, mode: int, uid: int, gid: int) -> None:
+    os.chown(path, uid, gid)
+    path.chmod(mode)
+
+
+def _write(directory: Path, data: bytes, mode: int, uid: int, gid: int) -> Path:
+    path = directory / str(len(os.listdir(directory)))
+    path.touch(0o600)
+    path.write_bytes(data)
+    _give(path, mode, uid, gid)
+    return path
+
+
+def _missing(root: Path, targets: Sequence[str]) -> list[str]:
+    """Relative paths that have to be made for mounts at these targets, deepest first."""
+    found: set[str] = set()
+    for target in targets:
+        path = resolved(root, target).strip("/")
+        while path and not _is_there(root / path):
+            found.add(path)
+            path = path.rpartition("/")[0]
+    return sorted(found, key=lambda path: (-path.count("/"), path))
+
+
+def _is_there(path: Path) -> bool:
+    """Whether the path exists. `resolved` has followed all links in it."""
+    try:
+        return bool(stat.S_IFMT(path.lstat().st_mode))
+    except OSError:
+        return False

@@ -1,0 +1,1 @@
+"""The outputs of a build, and their attestations."""

@@ -1,0 +1,59 @@
+"""Adds the provenance to the images of a build."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.build import LAYOUT, BuildRequest, Built, Taken
+from worker.engine.buildkit.messages import BridgeSolve, ControlSolve, SourceInfo
+from worker.engine.buildkit.provenance import Material, Story, Wishes, provenance
+from worker.engine.images.attestations import package_url
+from worker.engine.images.layout import described_manifest
+from worker.engine.images.model import platform_of
+from worker.engine.images.reference import is_full_id, parse
+from worker.engine.images.store import ImageStore
+
+Asked = ControlSolve | BridgeSolve
+"""The messages that begin a build."""
+
+
+async def attested(
+    store: ImageStore,
+    wish: Wishes,
+    name: str,
+    asked: Asked,
+    request: BuildRequest,
+    source: SourceInfo | None,
+    built: Built,
+    times_ns: tuple[int, int],
+) -> Built:
+    """`name`: the client's, of the build. `source`: the Dockerfile. `times_ns`: begin and end."""
+    story = Story(
+        name=name,
+        frontend=asked.frontend,
+        options=asked.options,
+        places=request.places,
+        source=source,
+        taken=built.taken,
+        images=await _materials(store, built.taken),
+        started_ns=times_ns[0],
+        finished_ns=times_ns[1],
+    )
+    told, images = provenance(wish, story), built.platforms.values() or [built.image]
+    return replace(built, attestations={each: [*built.attestations.get(each, ()), told] for each in images})
+
+
+async def _materials(store: ImageStore, taken: Taken) -> list[Material]:
+    """The images that a build took by their names, each with the digest of its manifest."""
+    index, found = store.index, []
+    for name, image in taken.images:
+        if is_full_id(name):  # an image of the same client's earlier build
+            continue
+        reference = parse(name.removeprefix(LAYOUT)).tagged()
+        digest = reference.digest or index.digest_of(reference, image)
+        if not digest:
+            size = len(await store.config_bytes(image))
+            digest = described_manifest(image, size, index.layers_of(image))["digest"]
+        uri = package_url(reference, platform_of(index.configs[image]), "oci" if name.startswith(LAYOUT) else "docker")
+        found.append(Material(uri, "sha256", digest.removeprefix("sha256:")))
+    return found

@@ -1,0 +1,322 @@
+"""The outputs of a build (`--output`): a name in the image store, a push, or files for the client."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import os
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import aclosing
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.types.auth import AuthConfig
+from api.types.build import Built
+from base.supervise import to_its_end
+from worker.engine.buildkit.contents import Contents
+from worker.engine.buildkit.exporter.fileattestations import write_statements
+from worker.engine.buildkit.filesync.send import Sender
+from worker.engine.buildkit.filesync.transfer import send_directory
+from worker.engine.buildkit.messages import BytesMessage, CacheEntry, CacheOptions, Exporter
+from worker.engine.buildkit.progress import Progress, ProgressStep
+from worker.engine.buildkit.session import Session
+from worker.engine.buildkit.session_messages import Packet
+from worker.engine.buildkit.sessionclient import Places, login
+from worker.engine.files.tarwriter import Tree, together
+from worker.engine.images import reference as image_reference
+from worker.engine.images.attestationstore import Behind
+from worker.engine.images.manifest import Descriptor
+from worker.engine.images.model import platform_of
+from worker.engine.images.platforms import Platform
+from worker.engine.images.progress import Message, Report
+from worker.engine.images.reference import Reference
+from worker.engine.images.service import ImageService
+from worker.engine.registry.registries import Registries
+from worker.engine.remotecache.gha import service_of
+from worker.engine.remotecache.manifest import MadeStep, with_steps
+
+SEND: Final = "/moby.filesync.v1.FileSend/DiffCopy"
+_STORE = ("moby", "image")
+_ARCHIVES = ("docker", "oci")
+_FILES = ("tar", "local")
+INLINE: Final = "inline"
+"""A cache within the image itself."""
+_REGISTRY, _LOCAL, _SERVICE = "registry", "local", "gha"
+_LAYOUT: Final = "export"
+"""The client's name for the directory of an output with `tar=false`."""
+_PIECE_BYTES_MAX = 3 << 20
+
+
+def check_exporters(exporters: Sequence[Exporter], cache: CacheOptions | None) -> None:
+    """Before anything is built. Raises InvalidArgument, NotSupported."""
+    for exporter in exporters:
+        attributes = exporter.attributes
+        if exporter.type not in (*_STORE, *_ARCHIVES, *_FILES):
+            raise NotSupported(f"output type={exporter.type} is not offered")
+        if exporter.type in _STORE and _truth(attributes, "push") and not attributes.get("name"):
+            raise InvalidArgument("tag is needed when pushing to registry")
+        for reference in _references(attributes):
+            if _by_digest(attributes) and reference.tag:
+                raise InvalidArgument(f"can't push tagged ref {reference} by digest")
+    for entry in cache.exports if cache is not None else ():
+        if entry.type not in (INLINE, _REGISTRY, _LOCAL, _SERVICE):
+            raise NotSupported(f"cache export type={entry.type} is not offered")
+        if entry.type == _REGISTRY:
+            image_reference.parse(entry.attributes.get("ref", "")).tagged()
+        if entry.type == _SERVICE:
+            service_of(entry.attributes)
+        if entry.type == _LOCAL and not entry.attributes.get("dest"):
+            raise InvalidArgument("cache export type=local needs dest=DIRECTORY")
+        if entry.attributes.get("mode", "min") not in ("min", "max"):
+            raise InvalidArgument(f"invalid cache export mode {entry.attributes['mode'][:40]!r}: it is min or max")
+
+
+def check_index(exporters: Sequence[Exporter], what: str) -> None:
+    """Before a build whose result is an index, because of `what`. Raises NotSupported."""
+    for exporter in exporters:
+        attributes = exporter.attributes
+        if exporter.type == "docker":
+            raise NotSupported(f"output type=docker has no room for {what}: use type=oci")
+        if attributes.get("oci-mediatypes", "true").lower() not in ("true", "1"):
+            raise NotSupported(f"output oci-mediatypes=false is not offered for {what}")
+
+
+class Exporting:
+    """The outputs of one build."""
+
+    def __init__(
+        self, images: ImageService, registries: Registries, places: Places, session: Session, progress: Progress
+    ) -> None:
+        self._images = images
+        self._registries = registries
+        self._places = places
+        self._session = session
+        self._progress = progress
+
+    async def export(self, built: Built, exporters: Sequence[Exporter]) -> dict[str, str]:
+        """Write all outputs; returns the metadata for the client. Raises error kinds."""
+        response = {"containerimage.digest": built.image, "containerimage.config.digest": built.image}
+        for number, exporter in enumerate(exporters):
+            if exporter.type in _STORE:
+                response |= await self._store(built, exporter.attributes)
+                continue
+            with self._progress.begin(_TITLES.get(exporter.type, "exporting to client")) as step:
+                options = {"buildkit-attachable-exporter-id": [str(number)]}
+                if exporter.type == "local":
+                    await self._send_files(built, options)
+                elif exporter.type in _ARCHIVES and exporter.attributes.get("tar") == "false":
+                    response |= await self._fill_layout(built, exporter.attributes)
+                else:
+                    await self._send_bytes(self._pieces(built, exporter), options, step)
+        if built.platforms and "containerimage.descriptor" in response:
+            # buildx would show the configuration of one platform in place of the index.
+            del response["containerimage.config.digest"]
+        return response
+
+    async def with_cache(self, built: Built, steps: Sequence[MadeStep]) -> Built:
+        """The result with images that name their steps."""
+        made: dict[str, str] = {}
+        for image in dict.fromkeys([built.image, *built.platforms.values()]):
+            store = self._images.store
+            async with store.ingest() as ingestion:
+                for diff_id in store.index.configs[image].rootfs.diff_ids:
+                    ingestion.known_layer(diff_id)
+                raw = with_steps(await store.config_bytes(image), store.index.images[image].chains, steps)
+                made[image] = await ingestion.register(raw, parent=image)
+        return replace(
+            built,
+            image=made[built.image],
+            platforms={platform: made[image] for platform, image in built.platforms.items()},
+            attestations={made[image]: told for image, told in built.attestations.items() if image in made},
+        )
+
+    async def export_cache(self, built: Built, steps: Sequence[MadeStep], entry: CacheEntry) -> dict[str, str]:
+        """Write the steps of a build for `--cache-from`; returns metadata for the client. Raises error kinds."""
+        images = list(built.platforms.values()) or [built.image]
+        if entry.attributes.get("mode") == "max":
+            images += built.stages
+        images = list(dict.fromkeys(images))
+        try:
+            if entry.type == _LOCAL:
+                return await self._write_cache(images, steps, entry.attributes["dest"])
+            if entry.type == _SERVICE:
+                with self._progress.begin("exporting to GitHub Actions Cache"):
+                    await self._registries.write_service_cache(entry.attributes, images, lambda _message: None, steps)
+                return {}
+            reference = image_reference.parse(entry.attributes["ref"]).tagged()
+            async with self._pushing(reference, "exporting cache to registry") as (auth, told):
+                await self._registries.push_cache(str(reference), images, auth, told, steps)
+        except ShoalError as error:
+            if not _truth(entry.attributes, "ignore-error"):
+                raise
+            where = entry.attributes.get("ref") or entry.attributes.get("dest") or "GitHub's cache service"
+            self._progress.warn(f"no cache was exported to {where}: {error.message}", (), "", None, 0)
+        return {}
+
+    async def _write_cache(self, images: Sequence[str], steps: Sequence[MadeStep], directory: str) -> dict[str, str]:
+        """The client adds the manifest to the directory's index."""
+        with self._progress.begin("exporting cache to client directory"):
+            shelf = Contents(self._session, directory)
+            made = await self._registries.write_cache(shelf, images, lambda _message: None, steps)
+        about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
+        return {"cache.manifest": msgspec.json.encode(about).decode()}
+
+    async def _store(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
+        """Name the image, or the images of all platforms, and push them."""
+        references = _references(attributes)
+        with self._progress.begin("exporting to image") as step:
+            for image in dict.fromkeys(built.platforms.values()) or [built.image]:
+                step.amount(f"writing image {image}", 0, done=True)
+            for reference in references if not _by_digest(attributes) else ():
+                await self._images.store.name(reference, built.image, built.platforms, built.attestations)
+                step.amount(f"naming to {reference}", 0, done=True)
+        response = (
+            {"image.name": ",".join(str(image_reference.parse(name.strip())) for name in attributes["name"].split(","))}
+            if references
+            else {}
+        )
+        for reference in references if _truth(attributes, "push") else ():
+            if _by_digest(attributes):
+                response |= await self._push_by_digest(reference, built)
+            elif built.platforms or built.attestations:
+                response |= await self._push_index(reference)
+            else:
+                response["containerimage.digest"] = await self._push(reference) or built.image
+        return response
+
+    async def _push(self, reference: Reference) -> str:
+        """Push the image; returns the digest of its manifest in the registry."""
+        async with self._pushing(reference) as (auth, told):
+            digest = ""
+
+            def note(message: Message) -> None:
+                nonlocal digest
+                digest = (message.get("aux") or {}).get("Digest", digest)
+                told(message)
+
+            await self._registries.push(str(reference), "", auth, note)
+        return digest
+
+    async def _push_index(self, reference: Reference) -> dict[str, str]:
+        async with self._pushing(reference) as (auth, told):
+            return _described(await self._registries.push_index(str(reference), auth, told))
+
+    async def _push_by_digest(self, repository: Reference, built: Built) -> dict[str, str]:
+        images = built.platforms or {str(self._platform(built.image).usual): built.image}
+        async with self._pushing(repository) as (auth, told):
+            behind = Behind(images, built.attestations)
+            return _described(await self._registries.push_by_digest(str(repository), behind, auth, told))
+
+    def _platform(self, image: str) -> Platform:
+        return platform_of(self._images.store.index.configs[image])
+
+    @contextlib.asynccontextmanager
+    async def _pushing(self, reference: Reference, title: str = "") -> AsyncIterator[tuple[AuthConfig | None, Report]]:
+        """A step for a push, with the client's login for the registry, and what takes the messages of the push."""
+        with self._progress.begin(title or f"pushing {reference} with docker") as step:
+
+            def told(message: Message) -> None:
+                if message.get("id") and message.get("status"):
+                    detail = message.get("progressDetail") or {}
+                    done = message["status"] in ("Pushed", "Layer already exists")
+                    step.amount(
+                        f"pushing layer {message['id']}", detail.get("current", 0), detail.get("total", 0), done=done
+                    )
+
+            yield await login(self._session, reference.domain), told
+
+    async def _fill_layout(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
+        """Write the images to a directory of the client, an OCI layout. The client adds the name to its index."""
+        references = [str(reference) for reference in _references(attributes)]
+        behind = Behind(built.platforms or {str(self._platform(built.image).usual): built.image}, built.attestations)
+        shelf = Contents(self._session, _LAYOUT, kind="")
+        response = _described(await self._registries.write_images(shelf, behind, references, lambda _message: None))
+        return response | ({"image.name": ",".join(references)} if references else {})
+
+    async def _pieces(self, built: Built, exporter: Exporter) -> AsyncIterator[bytes]:
+        if exporter.type in _ARCHIVES:
+            named, platforms, told = _references(exporter.attributes), built.platforms, built.attestations
+            if told and not platforms:
+                platforms = {str(self._platform(built.image).usual): built.image}
+            async for piece in self._images.save(
+                [built.image], layout=True, named=named, platforms=platforms, attestations=told
+            ):
+                yield piece
+            return
+        async with self._roots(built) as roots:
+            pieces = together([Tree(root, name=name) for name, root in sorted(roots.items())])
+            while piece := await to_its_end(self._places.disk.run(next, pieces, b"")):
+                yield piece
+
+    @contextlib.asynccontextmanager
+    async def _roots(self, built: Built) -> AsyncIterator[dict[str, int]]:
+        """The files of the image, as a descriptor with the name ""; with several platforms a descriptor for each, by
+        the name of its directory. Attestations are files, too."""
+        wanted = {platform.replace("/", "_"): each for platform, each in built.platforms.items()} or {"": built.image}
+        async with contextlib.AsyncExitStack() as stack:
+            found: dict[str, int] = {}
+            for name, each in wanted.items():
+                view = await self._images.store.resolve(each)
+                mounted = await stack.enter_async_context(self._places.workspace.root(view.layers))
+                found[name] = os.open(mounted.merged, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+                stack.callback(os.close, found[name])
+                if told := built.attestations.get(each):
+                    await self._places.disk.run(write_statements, found[name], told)
+            yield found
+
+    async def _send_bytes(
+        self, pieces: AsyncIterator[bytes], options: Mapping[str, Sequence[str]], step: ProgressStep
+    ) -> None:
+        sent = 0
+        async with self._session.call(SEND, BytesMessage, options) as call, aclosing(pieces):  # type: ignore[type-var]
+            async for piece in pieces:
+                for start in range(0, len(piece), _PIECE_BYTES_MAX):
+                    await call.send(BytesMessage(data=piece[start : start + _PIECE_BYTES_MAX]))
+                sent += len(piece)
+                step.amount("sending tarball", sent)
+            await call.finish()
+        step.amount("sending tarball", sent, done=True)
+
+    async def _send_files(self, built: Built, options: Mapping[str, Sequence[str]]) -> None:
+        async with self._roots(built) as roots, self._session.call(SEND, Packet, options) as call:
+            await send_directory(call, Sender(roots), self._places.disk)
+            await call.finish()
+
+
+_TITLES = {
+    "local": "exporting to client directory",
+    "tar": "exporting to client tarball",
+    "docker": "exporting to docker image format",
+    "oci": "exporting to oci image format",
+}
+
+
+def _described(pushed: Descriptor) -> dict[str, str]:
+    """What the client's metadata say of a push."""
+    about = {"mediaType": pushed.mediaType, "digest": pushed.digest, "size": pushed.size}
+    return {
+        "containerimage.digest": pushed.digest,
+        "containerimage.descriptor": base64.b64encode(msgspec.json.encode(about)).decode(),
+    }
+
+
+def _by_digest(attributes: Mapping[str, str]) -> bool:
+    """Whether images are pushed without a tag. They have no other name here, either."""
+    return _truth(attributes, "push") and _truth(attributes, "push-by-digest")
+
+
+def _references(attributes: Mapping[str, str]) -> list[Reference]:
+    found = [image_reference.parse(name.strip()) for name in attributes.get("name", "").split(",") if name.strip()]
+    if not _by_digest(attributes):
+        found = [reference.tagged() for reference in found]
+    for reference in found:
+        if reference.digest:
+            raise InvalidArgument(f"a digest can't be given to an image: {reference}")
+    return found
+
+
+def _truth(attributes: Mapping[str, str], name: str) -> bool:
+    return attributes.get(name, "").lower() in ("true", "1")

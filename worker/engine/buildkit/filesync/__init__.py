@@ -1,0 +1,1 @@
+"""Transfers directories between buildx and the builder."""

@@ -1,0 +1,181 @@
+"""Keeps the directories that clients have sent, so that the next build only needs the changes.
+
+A directory never changes while a build uses it. Afterwards, the next build with the same directory updates it. A build
+that comes earlier gets a new directory with hard links to unchanged files. The newest version of each directory stays
+until there are too many, or until the cache is emptied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from pathlib import Path
+
+import msgspec
+
+from api.types.disk import CacheRecord
+from base.clock import Clock, rfc3339nano
+from base.locks import KeyedLocks
+from base.offload import Pool
+from base.supervise import TaskOwner, to_its_end
+from worker.engine.builder.steps.workspace import Workspace
+from worker.engine.buildkit.filesync.receive import Receiver
+
+KEPT_MAX = 32
+KEPT_BYTES_MAX = 10 << 30
+PATIENCE_S = 10.0
+"""Time to wait for another build that receives the same directory. Afterwards the build receives its own copy."""
+
+Receive = Callable[[Receiver], Awaitable[None]]
+
+
+class Tree(msgspec.Struct):
+    """One directory. It is removed when no build uses it."""
+
+    id: str
+    files: Path
+    home: contextlib.AsyncExitStack
+    size: int = 0
+    made_ns: int = 0
+    used_ns: int = 0
+    times: int = 1
+    users: int = 0
+
+
+class Trees:
+    """All received directories. They are removed when the engine starts."""
+
+    def __init__(self, workspace: Workspace, disk: Pool, clock: Clock) -> None:
+        self._workspace = workspace
+        self._disk = disk
+        self._clock = clock
+        self._kept: dict[str, Tree] = {}
+        """In the order of their last use."""
+        self._turns = KeyedLocks()
+        self._owner = TaskOwner("trees")
+
+    @contextlib.asynccontextmanager
+    async def received(self, key: str, receive: Receive) -> AsyncIterator[Path]:
+        """Provide a directory that `receive` fills, for the time of a `with` block. `key`: identifies the client's
+        directory; "" keeps nothing for later builds."""
+        tree = await self._next(key, receive) if key else await self._new(None, receive)
+        try:
+            yield tree.files
+        finally:
+            self._let_go(tree)
+
+    async def _next(self, key: str, receive: Receive) -> Tree:
+        """The present version of a client's directory. If two builds start at the same time, the second waits for the
+        first and uses its files."""
+        turn = self._turns.of(key)
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                await turn.acquire()
+        except TimeoutError:
+            return await self._new(None, receive)
+        try:
+            former = self._kept.get(key)
+            if former is None or former.users > 1:
+                tree = await self._new(former, receive)
+                self._keep(key, tree)
+                return tree
+            self._use(former)
+            self._kept[key] = self._kept.pop(key)
+            try:  # files that arrive before a failure are kept, and the next build requests the rest
+                await self._fill(former, None, receive)
+            except BaseException:
+                self._let_go(former)
+                raise
+            former.times += 1
+            self._trim()
+            return former
+        finally:
+            turn.release()
+
+    async def _new(self, former: Tree | None, receive: Receive) -> Tree:
+        """Receive into a new directory. `former` does not change."""
+        async with contextlib.AsyncExitStack() as stack:
+            home = await stack.enter_async_context(self._workspace.directory())
+            files = home / "files"
+            await self._disk.run(files.mkdir, 0o755)
+            tree = Tree(home.name, files, stack, made_ns=self._clock.now_ns())
+            if former is not None:
+                self._use(former)
+            try:
+                await self._fill(tree, former, receive)
+            finally:
+                if former is not None:
+                    self._let_go(former)
+            tree.home = stack.pop_all()
+        self._use(tree)
+        return tree
+
+    async def _fill(self, tree: Tree, former: Tree | None, receive: Receive) -> None:
+        receiver = await to_its_end(self._disk.run(Receiver, tree.files, former.files if former else None))
+        try:
+            await receive(receiver)
+        finally:
+            await self._disk.run(receiver.close)
+        tree.size = receiver.size
+
+    async def records(self) -> list[CacheRecord]:
+        """The kept directories, in the form of BuildKit's lists."""
+        return [_shown(tree) for tree in self._kept.values()]
+
+    async def remove(self, ids: Collection[str]) -> list[str]:
+        """Remove directories that no build uses; returns the ids of removed directories."""
+        gone = {key: tree.id for key, tree in self._kept.items() if tree.id in ids and tree.users == 1}
+        for key in gone:
+            self._drop(key)
+        await self._owner.drain()
+        return list(gone.values())
+
+    async def close(self) -> None:
+        for key in list(self._kept):
+            self._drop(key)
+        await self._owner.drain()
+        await self._owner.close()
+
+    def _use(self, tree: Tree) -> None:
+        tree.users += 1
+        tree.used_ns = self._clock.now_ns()
+
+    def _let_go(self, tree: Tree) -> None:
+        """Nobody waits for the removal of thousands of files."""
+        tree.users -= 1
+        if not tree.users:
+            self._owner.spawn(tree.home.aclose(), name=f"remove {tree.id}")
+
+    def _keep(self, key: str, tree: Tree) -> None:
+        former = self._kept.pop(key, None)
+        tree.users += 1
+        if former is not None:
+            tree.made_ns, tree.times = former.made_ns, former.times + 1
+        self._kept[key] = tree
+        if former is not None:
+            self._let_go(former)
+        self._trim()
+
+    def _trim(self) -> None:
+        while len(self._kept) > KEPT_MAX or sum(each.size for each in self._kept.values()) > KEPT_BYTES_MAX:
+            self._drop(next(iter(self._kept)))
+
+    def _drop(self, key: str) -> None:
+        self._let_go(self._kept.pop(key))
+
+
+def _shown(tree: Tree) -> CacheRecord:
+    return CacheRecord(
+        id=tree.id,
+        parent="",
+        parents=[],
+        type="source.local",
+        description="local source for context",
+        in_use=tree.users > 1,
+        shared=False,
+        size=tree.size,
+        created_at=rfc3339nano(tree.made_ns),
+        last_used_at=rfc3339nano(tree.used_ns),
+        usage_count=tree.times,
+    )

@@ -1,0 +1,224 @@
+"""The client of a build, asked over a session: `worker.engine.builder.client.Client`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import NotFound, NotSupported
+from api.types.auth import AuthConfig
+from api.types.build import CONTEXT, DOCKERFILE, BuildFailed, BuildRequest
+from base.offload import Pool
+from base.text import decoded
+from worker.engine.builder.client import Step
+from worker.engine.builder.context import DEFAULT_DOCKERFILE, DOCKERFILE_BYTES_MAX, IGNORE_FILE
+from worker.engine.builder.steps.workspace import Workspace
+from worker.engine.buildkit.contents import Contents
+from worker.engine.buildkit.filesync.receive import Receiver
+from worker.engine.buildkit.filesync.transfer import receive_directory
+from worker.engine.buildkit.filesync.trees import Trees
+from worker.engine.buildkit.messages import SourceInfo
+from worker.engine.buildkit.options import built_in, is_address
+from worker.engine.buildkit.progress import Progress
+from worker.engine.buildkit.remote import fetch, leave_out
+from worker.engine.buildkit.session import Session
+from worker.engine.buildkit.session_messages import (
+    Credentials,
+    CredentialsRequest,
+    Packet,
+    SecretRequest,
+    SecretResponse,
+)
+from worker.engine.buildkit.sshforward import serve_agent
+from worker.engine.files.openat2 import open_in_root
+from worker.engine.images.reference import DEFAULT_DOMAIN
+from worker.engine.remotecache.manifest import Noted, Shelf
+
+FILES = "/moby.filesync.v1.FileSync/DiffCopy"
+SECRET = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
+CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
+_HUB_HOST = "registry-1.docker.io"
+"""The host under which clients keep the login of the official registry."""
+_SYNTAX = re.compile(r"\s*#\s*syntax\s*=\s*(\S.*?)\s*", re.IGNORECASE)
+
+
+class Places(msgspec.Struct, frozen=True):
+    """Where files of clients lie."""
+
+    trees: Trees
+    workspace: Workspace
+    disk: Pool
+
+
+class Requester:
+    """Satisfies `worker.engine.builder.client.Client`, for the length of a block (`open_requester`)."""
+
+    def __init__(
+        self,
+        request: BuildRequest,
+        session: Session,
+        progress: Progress,
+        places: Places,
+        stack: contextlib.AsyncExitStack,
+        noted: Noted | None = None,
+    ) -> None:
+        self.noted = noted
+        self._request = request
+        self._session = session
+        self._progress = progress
+        self._places = places
+        self._stack = stack
+        self._fetched: dict[str, Path] = {}
+        self._fetching = asyncio.Lock()
+        self.commits: dict[str, str] = {}
+        """Of repositories that are build contexts, by address."""
+        self.source: SourceInfo | None = None
+        """The Dockerfile, once received."""
+
+    # --- reports ---
+
+    def step(self, name: str, *, inputs: Sequence[Step] = ()) -> Step:
+        return self._progress.begin(name, inputs)
+
+    def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
+        self._progress.warn(short, detail, url, self.source, line)
+
+    # --- files ---
+
+    @contextlib.asynccontextmanager
+    async def directory(
+        self, name: str, *, only: Sequence[str] = (), without: Sequence[str] = ()
+    ) -> AsyncIterator[Path]:
+        place = self._request.places.get(name)
+        if place is None:
+            raise NotFound(f"the client has no directory {name}")
+        if is_address(place):
+            files = await self._remote(place)
+            if without:
+                await self._places.disk.run(leave_out, files, without)
+            await self._look_at(name, files)
+            yield files
+            return
+        small = name == DOCKERFILE or (bool(only) and all(path.endswith(IGNORE_FILE) for path in only))
+        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{place}"
+        options = {"dir-name": [place], "followpaths": only, "exclude-patterns": without}
+        what = "dockerfile" if name == DOCKERFILE else CONTEXT
+
+        async def receive(receiver: Receiver) -> None:
+            with self._progress.begin(self._title(name, small)) as step:
+                async with self._session.call(FILES, Packet, options) as stream:
+                    await receive_directory(
+                        stream, receiver, self._places.disk, lambda count: step.amount(f"transferring {what}:", count)
+                    )
+                step.amount(f"transferring {what}:", receiver.received, done=True)
+
+        async with self._places.trees.received(key, receive) as files:
+            await self._look_at(name, files)
+            yield files
+
+    def _title(self, name: str, small: bool) -> str:
+        if name == DOCKERFILE:
+            return f"[internal] load build definition from {self._request.dockerfile or DEFAULT_DOCKERFILE}"
+        if name == CONTEXT:
+            return f"[internal] load {IGNORE_FILE if small else 'build context'}"
+        return f"[context {name}] load {IGNORE_FILE if small else 'from client'}"
+
+    async def _remote(self, address: str) -> Path:
+        async with self._fetching:
+            if address not in self._fetched:
+                with self._progress.begin("[internal] load remote build context"):
+                    home = await self._stack.enter_async_context(self._places.workspace.directory())
+                    self._fetched[address], commit = await fetch(address, self._session, home, self._places.disk)
+                    if commit:
+                        self.commits[address] = commit
+            return self._fetched[address]
+
+    async def _look_at(self, name: str, files: Path) -> None:
+        """Remember the Dockerfile, to show lines in errors. Raises BuildFailed for a foreign `# syntax=` line."""
+        if name != DOCKERFILE or self.source is not None:
+            return
+        wanted = self._request.dockerfile
+        for path in (wanted,) if wanted else (DEFAULT_DOCKERFILE, DEFAULT_DOCKERFILE.lower()):
+            data = await self._places.disk.run(_read, files, path)
+            if data is not None:
+                self.source = SourceInfo(filename=path, data=data)
+                _check_syntax(data)
+                return
+
+    # --- files, secrets and logins ---
+
+    async def secret(self, secret_id: str) -> bytes | None:
+        try:
+            return (await self._session.ask(SECRET, SecretRequest(id=secret_id), SecretResponse)).data
+        except (NotFound, NotSupported):
+            return None
+
+    @contextlib.asynccontextmanager
+    async def agent(self, agent_id: str) -> AsyncIterator[Path]:
+        async with self._places.workspace.directory() as home, serve_agent(self._session, agent_id, home) as path:
+            yield path
+
+    async def login(self, registry: str) -> AuthConfig | None:
+        return await login(self._session, registry)
+
+    def caches(self, directory: str) -> Shelf:
+        return Contents(self._session, directory)
+
+    def layout(self, directory: str) -> Shelf:
+        return Contents(self._session, directory, kind="oci")
+
+
+async def login(session: Session, registry: str) -> AuthConfig | None:
+    """The client's login for a registry: a user and password, or an identity token."""
+    host = _HUB_HOST if registry == DEFAULT_DOMAIN else registry
+    try:
+        found = await session.ask(CREDENTIALS, CredentialsRequest(host=host), Credentials)
+    except (NotFound, NotSupported):
+        return None
+    if found.username:
+        return AuthConfig(username=found.username, password=found.secret, serveraddress=registry)
+    return AuthConfig(identitytoken=found.secret, serveraddress=registry) if found.secret else None
+
+
+@contextlib.asynccontextmanager
+async def open_requester(
+    request: BuildRequest,
+    session: Session,
+    progress: Progress,
+    places: Places,
+    noted: Noted | None = None,
+) -> AsyncIterator[Requester]:
+    """The client for the length of a block. Fetched files are removed then. `noted`: see `Client`."""
+    async with contextlib.AsyncExitStack() as stack:
+        yield Requester(request, session, progress, places, stack, noted)
+
+
+def _read(files: Path, path: str) -> bytes | None:
+    root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        with os.fdopen(open_in_root(root, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+            return file.read(DOCKERFILE_BYTES_MAX)
+    except OSError:
+        return None
+    finally:
+        os.close(root)
+
+
+def _check_syntax(dockerfile: bytes) -> None:
+    """The line may only stand among the directives at the top."""
+    try:
+        text = decoded(dockerfile, comment=b"#")
+    except ValueError:
+        return  # the builder will report the error in the Dockerfile
+    for number, line in enumerate(text.splitlines(), 1):
+        found = _SYNTAX.fullmatch(line)
+        if found is not None and not built_in(found[1]):
+            raise BuildFailed(f"syntax={found[1]}: only docker/dockerfile is offered, which is built in", number)
+        if found is not None or not re.match(r"\s*#\s*\w+\s*=", line):
+            return

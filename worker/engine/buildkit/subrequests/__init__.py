@@ -1,0 +1,1 @@
+"""Frontend subrequests, which analyze a Dockerfile without building it."""

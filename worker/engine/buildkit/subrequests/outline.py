@@ -1,0 +1,141 @@
+"""`docker build --call=outline` and `--call=targets`: what a Dockerfile offers, in the form that buildx reads. Pure."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from api.types.build import BuildFailed, BuildRequest
+from base.text import decoded
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.dependencies import stages_for
+from worker.engine.builder.dockerfile.evaluate import State, evaluate
+from worker.engine.builder.dockerfile.mountflags import parse_mounts
+from worker.engine.builder.dockerfile.parser import BadLine, Instruction, parse
+from worker.engine.builder.dockerfile.stages import Plan, plan
+from worker.engine.builder.stagegraph import declare_arguments
+from worker.engine.buildkit.messages import SourceInfo
+from worker.engine.images.config import defaults
+from worker.engine.images.platforms import HOST
+
+_VERSION = b"1.0.0"
+Entry = dict[str, Any]
+
+
+def targets(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
+    """All stages that can be built. Raises BuildFailed for an invalid Dockerfile."""
+    text, todo = _read(source)
+    found: list[Entry] = []
+    for stage in todo.stages:
+        start = stage.start
+        about = {
+            "name": stage.name,
+            "default": stage is todo.stages[-1],
+            "description": _comment(text, start.line, stage.name),
+            "base": start.args[0],
+            "platform": start.flags.get("platform", ""),
+        }
+        found.append({**_known(about), "location": _place(start)})
+    rows = [
+        (" ".join(filter(None, [each.get("name", ""), "(default)" * ("default" in each)])), each.get("description", ""))
+        for each in found
+    ]
+    return _answer({"targets": found}, source, _table(("TARGET", "DESCRIPTION"), rows))
+
+
+def outline(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
+    """The build arguments, secrets and ssh agents that the target takes. Raises the errors of `targets`, and
+    InvalidArgument for an unknown target."""
+    text, todo = _read(source, asked.target)
+    own = automatic(HOST, HOST, "")
+    arguments = BuildArguments(asked.build_args, own)
+    declare_arguments(arguments, todo)
+    found: dict[str, dict[str, Entry]] = {"args": {}, "secrets": {}, "ssh": {}}
+    for stage in stages_for(todo, todo.stages[-1], arguments.meta()):
+        state = State(defaults(), arguments.for_stage(), escape=todo.escape, last_wins=True)
+        for step in stage.steps:
+            for word in step.args if step.name == "ARG" else ():
+                name, equals, default = word.partition("=")
+                value = state.expand(default) if equals else arguments.meta().get(name)
+                if name not in own:
+                    value = asked.build_args.get(name) or value
+                    about: Entry = {"name": name, "description": _comment(text, step.line, name), "value": value}
+                    found["args"][name] = {**_known(about), "location": _place(step)}
+                evaluate(replace(step, args=(word,)), state)
+            if step.name == "ENV":
+                state.config, _ = evaluate(step, state)
+            for mount in parse_mounts(step.many.get("mount", ()), "/", state.expand):
+                if mount.kind in ("secret", "ssh"):
+                    about = {"name": mount.id or "default", "required": mount.required}
+                    group = found["ssh" if mount.kind == "ssh" else "secrets"]
+                    group[str(about["name"])] = {**_known(about), "location": _place(step)}
+    last = todo.stages[-1]
+    result: Entry = _known({"name": last.name, "description": _comment(text, last.start.line, last.name)})
+    shown = "".join(f"{key}: {result[word]}\n" for key, word in (("TARGET", "name"), ("DESCRIPTION", "description"))
+                    if word in result)  # fmt: skip
+    for kind, head in (
+        ("args", ("BUILD ARG", "VALUE", "DESCRIPTION")),
+        ("secrets", ("SECRET", "REQUIRED")),
+        ("ssh", ("SSH", "REQUIRED")),
+    ):
+        entries = sorted(found[kind].values(), key=lambda each: each["location"]["ranges"][0]["start"]["line"])
+        if entries:
+            result[kind] = entries
+            words = [[each.get(word, "") for word in _KEYS[kind]] for each in entries]
+            shown += "\n" + _table(head, [["true" if word is True else word for word in row] for row in words])
+    return _answer(result, source, shown)
+
+
+_KEYS = {"args": ("name", "value", "description"), "secrets": ("name", "required"), "ssh": ("name", "required")}
+
+
+def _read(source: SourceInfo, target: str = "") -> tuple[list[str], Plan]:
+    """The lines of the Dockerfile, and its stages."""
+    try:
+        text = decoded(source.data, comment=b"#")
+        return text.splitlines(), plan(parse(text), target, {})
+    except BadLine as error:
+        raise BuildFailed(error.message, error.line, error.last) from error
+    except ValueError as error:
+        raise InvalidArgument(f"{source.filename}: {error}") from None
+
+
+def _comment(lines: Sequence[str], line: int, name: str) -> str:
+    """The description of a stage or argument: in the comment right above, after the name."""
+    above = line - 2
+    while name and above >= 0 and lines[above].lstrip().startswith("#"):
+        word, _, rest = lines[above].lstrip().removeprefix("#").strip().partition(" ")
+        if word == name:
+            return rest
+        above -= 1
+    return ""
+
+
+def _known(about: Entry) -> Entry:
+    return {key: value for key, value in about.items() if value}
+
+
+def _place(step: Instruction) -> Entry:
+    return {"ranges": [{"start": {"line": step.line}, "end": {"line": max(step.line, step.last)}}]}
+
+
+def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    every = [head, *rows]
+    widths = [max(len(row[column]) for row in every) for column in range(len(head))]
+    return "".join(
+        "   ".join(word.ljust(width) for word, width in zip(row, widths, strict=True)) + "\n" for row in every
+    )
+
+
+def _answer(result: Entry, source: SourceInfo, text: str) -> dict[str, bytes]:
+    sources = [base64.b64encode(source.data).decode()]
+    return {
+        "result.json": json.dumps({**result, "sources": sources}, indent=2).encode(),
+        "result.txt": text.encode(),
+        "version": _VERSION,
+    }

@@ -1,0 +1,70 @@
+"""The daemon's settings for containers, used where a container has none of its own. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from api.errors import InvalidArgument
+from api.types.container import HostConfig, Ulimit
+from worker.engine.runtime.cdi import CDI_DIRECTORIES
+from worker.engine.runtime.runtimes import OWN_RUNTIMES
+
+
+class Defaults(msgspec.Struct, frozen=True):
+    """Names are those of dockerd's settings."""
+
+    ulimits: tuple[Ulimit, ...] = ()
+    shm_size: int = 0
+    ipc_mode: str = ""
+    cgroupns_mode: str = ""
+    init: bool = False
+    no_new_privileges: bool = False
+    seccomp: str = ""
+    """`unconfined`, or a profile's JSON. Empty: the built-in profile."""
+    runtime: str = ""
+    """The name of the default runtime, if the user set `default-runtime`."""
+    runtimes: frozenset[str] = frozenset()
+    """The names in the setting `runtimes`."""
+    cdi_spec_dirs: tuple[str, ...] = CDI_DIRECTORIES
+    """The places of files about devices."""
+
+    def fill_in(self, host: HostConfig) -> HostConfig:
+        """The same configuration, with the defaults in all open fields but the runtime."""
+        own = {limit.name for limit in host.ulimits or []}
+        ulimits = [*(host.ulimits or []), *(limit for limit in self.ulimits if limit.name not in own)]
+        return msgspec.structs.replace(
+            host,
+            ulimits=ulimits or host.ulimits,
+            shm_size=host.shm_size or self.shm_size,
+            ipc_mode=host.ipc_mode or self.ipc_mode or "private",
+            cgroupns_mode=host.cgroupns_mode or self.cgroupns_mode,
+            init=True if self.init and host.init is None else host.init,
+            security_opt=self._security(host) or host.security_opt,
+        )
+
+    def runtime_of(self, name: str) -> str:
+        """The runtime as kept: empty for the default. Raises InvalidArgument for an unknown name."""
+        if name == self.runtime:
+            return ""
+        if name in ("", *OWN_RUNTIMES, *self.runtimes):
+            return name
+        raise InvalidArgument(f"unknown or invalid runtime name: {name}", once=f"Unknown runtime specified {name}")
+
+    def _security(self, host: HostConfig) -> list[str]:
+        asked = host.security_opt or []
+        added = []
+        if self.no_new_privileges and not _names(asked, "no-new-privileges"):
+            added.append("no-new-privileges")
+        if not host.privileged and not _names(asked, "seccomp"):
+            added += _seccomp(self.seccomp)
+        return [*asked, *added]
+
+
+def _names(options: Sequence[str], name: str) -> bool:
+    return any(option.replace(":", "=", 1).partition("=")[0] == name for option in options)
+
+
+def _seccomp(profile: str) -> list[str]:
+    return [f"seccomp={profile}"] if profile else []

@@ -1,0 +1,246 @@
+"""The mounts of a new container, from all forms of a request. Pure.
+
+`Binds` are texts, `Mounts` are typed, `Volumes` are places alone, `VolumesFrom` names other containers. A later form
+wins over an earlier form if the API document allows both, and is refused if the two contradict.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument
+from api.types.container import ContainerConfig, HostConfig
+from api.types.mount import Mount
+from api.types.swarm import BindOptions
+from worker.engine.containers.config.binds import (
+    PROPAGATION,
+    Bind,
+    check_destination,
+    check_over_proc,
+    check_path,
+    parse_bind,
+    parse_volumes_from,
+)
+from worker.engine.containers.model import MountRecord
+from worker.engine.volumes.options import check_name
+
+
+def wanted(
+    config: ContainerConfig,
+    host: HostConfig,
+    mounts_of: Callable[[str], Sequence[MountRecord]],
+    *,
+    data_root: Path,
+    readonly_recursive: bool = False,
+) -> list[MountRecord]:
+    """All mounts of a new container by their place. Volumes still lack the answers of their driver. Raises
+    InvalidArgument.
+
+    Args:
+        mounts_of: the mounts of a container named in `VolumesFrom`.
+        data_root: the engine's, with the mounts of all containers.
+    """
+    found: dict[str, MountRecord] = {}
+    for text in host.volumes_from or []:
+        for mount in _inherited(text, mounts_of):
+            found[mount.destination] = mount
+    own = [_of_bind(parse_bind(text), host.volume_driver) for text in host.binds or []]
+    if readonly_recursive:
+        own = [mount if mount.rw else msgspec.structs.replace(mount, readonly_below="wanted") for mount in own]
+    own += typed(host)
+    own = [_with_propagation(mount, data_root) for mount in own]
+    seen = set(host.tmpfs or {})
+    for mount in own:
+        if mount.destination in seen:
+            raise InvalidArgument(f"Duplicate mount point: {mount.destination}")
+        seen.add(mount.destination)
+        found[mount.destination] = mount
+    for mount in own:
+        if mount.type == "volume" and mount.name and mount.driver in ("", "local"):
+            check_name(mount.name)
+    for destination in config.volumes or {}:
+        if destination not in found and destination not in (host.tmpfs or {}):
+            found[destination] = _of_bind(Bind("", destination), host.volume_driver)
+    for mount in found.values():
+        check_over_proc(mount.destination, mount.source)
+    return [mount for _, mount in sorted(found.items())]
+
+
+def typed(host: HostConfig) -> list[MountRecord]:
+    """The mounts of the field `Mounts`. Raises InvalidArgument."""
+    return [_of_mount(each) for each in host.mounts or []]
+
+
+def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[str]:
+    """The places of whole volumes that the image fills. Below another mount, the image's files are in nobody's way."""
+    places = [*(mount.destination for mount in mounts), *(host.tmpfs or {})]
+    below = tuple(f"{place.rstrip('/')}/" for place in places)
+    filled = (mount.destination for mount in mounts if mount.copy_up and not mount.subpath)
+    return [place for place in filled if not place.startswith(below)]
+
+
+def _inherited(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> list[MountRecord]:
+    reference, mode = parse_volumes_from(text)
+    writable = "ro" not in mode.split(",")
+    return [
+        msgspec.structs.replace(mount, mode="", rw=mount.rw and writable, copy_up=False)
+        for mount in mounts_of(reference)
+        if mount.type != "tmpfs"
+    ]
+
+
+def near(source: str, data_root: Path) -> bool:
+    """Whether the engine's mounts are below a bind's source, or around it."""
+    path = Path(source)
+    return path.is_relative_to(data_root) or data_root.is_relative_to(path)
+
+
+def _with_propagation(mount: MountRecord, data_root: Path) -> MountRecord:
+    """Unless the user names another one, a bind is `rprivate`. With the engine's mounts in it, it follows the host
+    (`rslave`): the container would keep busy what the engine unmounts."""
+    if mount.type != "bind" or mount.propagation:
+        return mount
+    return msgspec.structs.replace(mount, propagation="rslave" if near(mount.source, data_root) else "rprivate")
+
+
+def _of_bind(bind: Bind, driver: str) -> MountRecord:
+    if not bind.is_volume:
+        return MountRecord(
+            type="bind",
+            source=bind.source,
+            destination=bind.destination,
+            mode=bind.mode,
+            rw=bind.rw,
+            propagation=bind.propagation,
+        )
+    return MountRecord(
+        type="volume",
+        name=bind.source,
+        destination=bind.destination,
+        driver=driver,
+        # dockerd shows `z` for a named volume without a mode: labels of a shared volume
+        mode=bind.mode or ("z" if bind.source else ""),
+        rw=bind.rw,
+        anonymous=not bind.source,
+        copy_up=bind.copy,
+    )
+
+
+def _of_mount(mount: Mount) -> MountRecord:
+    """Raises InvalidArgument with Docker's texts. Options of other mount types are ignored."""
+    makers = {"bind": _typed_bind, "volume": _typed_volume, "tmpfs": _typed_tmpfs, "image": _typed_image}
+    if mount.type not in makers:
+        raise _wrong(mount, "mount type unknown")
+    if not mount.target:
+        raise _wrong(mount, "field Target must not be empty")
+    try:
+        check_path(mount.source)
+        destination = check_destination(mount.target)
+    except InvalidArgument as error:
+        raise _wrong(mount, error.message) from None
+    return makers[mount.type](mount, destination)
+
+
+def _typed_bind(mount: Mount, destination: str) -> MountRecord:
+    if not mount.source:
+        raise _wrong(mount, "field Source must not be empty")
+    if not mount.source.startswith("/"):
+        raise _wrong(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
+    options = mount.bind_options or BindOptions()
+    propagation = options.propagation
+    if propagation and propagation not in PROPAGATION:
+        raise _wrong(mount, f"invalid propagation mode: {propagation}")
+    return MountRecord(
+        type="bind",
+        source=posixpath.normpath(mount.source),
+        destination=destination,
+        rw=not mount.read_only,
+        propagation=propagation,
+        must_exist=not options.create_mountpoint,
+        alone=options.non_recursive,
+        readonly_below=_readonly_below(mount, options),
+    )
+
+
+def _readonly_below(mount: Mount, options: BindOptions) -> str:
+    if options.read_only_force_recursive:
+        if not mount.read_only:
+            raise _wrong(mount, "mount options conflict: ReadOnlyForceRecursive requires ReadOnly")
+        if options.read_only_non_recursive:
+            raise _wrong(mount, "mount options conflict: ReadOnlyForceRecursive conflicts with ReadOnlyNonRecursive")
+        if options.propagation not in ("private", "rprivate"):
+            raise _wrong(mount, "ReadOnlyForceRecursive requires the propagation rprivate")
+        return "needed"
+    plain = options.read_only_non_recursive or options.non_recursive
+    return "wanted" if mount.read_only and not plain else ""
+
+
+def _typed_volume(mount: Mount, destination: str) -> MountRecord:
+    if not mount.source and mount.read_only:
+        raise _wrong(mount, "must not set ReadOnly mode when using anonymous volumes")
+    options = mount.volume_options
+    subpath = options.subpath if options is not None else ""
+    if subpath and not mount.source:
+        raise _wrong(mount, "must not set Subpath when using anonymous volumes")
+    _check_subpath(mount, subpath)
+    driver = options.driver_config if options is not None else None
+    return MountRecord(
+        type="volume",
+        name=mount.source,
+        destination=destination,
+        driver=driver.name if driver is not None else "",
+        mode="z",
+        rw=not mount.read_only,
+        anonymous=not mount.source,
+        copy_up=options is None or not options.no_copy,
+        driver_options=dict(driver.options) if driver is not None else {},
+        labels=dict(options.labels) if options is not None else {},
+        subpath=subpath,
+    )
+
+
+def _check_subpath(mount: Mount, subpath: str) -> None:
+    """Whether the path stays inside by its words; links are followed at the start."""
+    if subpath.startswith("/") or posixpath.normpath(subpath).split("/")[0] == "..":
+        raise _wrong(mount, "subpath must be a relative path within the volume")
+    check_path(subpath)
+
+
+def _typed_image(mount: Mount, destination: str) -> MountRecord:
+    if not mount.source:
+        raise _wrong(mount, "field Source must not be empty")
+    subpath = mount.image_options.subpath if mount.image_options is not None else ""
+    _check_subpath(mount, subpath)
+    return MountRecord(
+        type="image", name=mount.source, destination=destination, rw=False, propagation="rprivate", subpath=subpath
+    )
+
+
+def _typed_tmpfs(mount: Mount, destination: str) -> MountRecord:
+    if mount.source:
+        raise _wrong(mount, "field Source must not be specified")
+    wish = mount.tmpfs_options
+    if wish is not None and (wish.size_bytes < 0 or not 0 <= wish.mode <= 0o7777):
+        raise _wrong(mount, "TmpfsOptions: SizeBytes and Mode must be a size and permissions")
+    options = ["ro"] if mount.read_only else []
+    if wish is not None and wish.mode:
+        options.append(f"mode={wish.mode:o}")
+    if wish is not None and wish.size_bytes:
+        options.append(f"size={wish.size_bytes}")
+    for option in wish.options if wish is not None else ():
+        if not 1 <= len(option) <= 2:
+            raise _wrong(mount, "invalid option array length")
+        if option[0] not in ("exec", "noexec"):
+            raise _wrong(mount, f"invalid option: {option[0]}")
+        if len(option) > 1:
+            raise _wrong(mount, f"invalid option: {option[0]} has no value")
+        options.append(option[0])
+    return MountRecord(type="tmpfs", destination=destination, rw=not mount.read_only, tmpfs=",".join(options))
+
+
+def _wrong(mount: Mount, what: str) -> InvalidArgument:
+    return InvalidArgument(f'invalid mount config for type "{mount.type}": {what}')

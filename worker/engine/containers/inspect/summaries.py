@@ -1,0 +1,132 @@
+"""An item of the container list, kept until the container changes: clients ask for lists all the time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from api.types.container import ContainerSummary, MountPoint, Port, SummaryHostConfig, SummaryNetworks
+from api.types.endpoint import PortBinding
+from base.clock import NS
+from worker.engine.containers.config.config import command_line
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.endpoints import seen_networks
+from worker.engine.containers.inspect.status import status_text
+from worker.engine.containers.model import ContainerRecord, MountRecord
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import Sandbox
+
+
+class _Shown(NamedTuple):
+    """All that a summary is made of. Records and sandboxes are replaced by their changes."""
+
+    record: ContainerRecord
+    sandbox: Sandbox | None
+    networks: int
+    status: str
+    image: str
+    linked: Sequence[str]
+
+    def same(self, other: _Shown) -> bool:
+        return self.record is other.record and self.sandbox is other.sandbox and self[2:] == other[2:]
+
+
+class Summaries:
+    """The present summary of each container."""
+
+    def __init__(self, kit: Kit) -> None:
+        self._kit = kit
+        self._known: WeakKeyDictionary[Container, tuple[_Shown, ContainerSummary]] = WeakKeyDictionary()
+
+    def of(
+        self, container: Container, sandbox: Sandbox | None, *, image: str, linked: Sequence[str]
+    ) -> ContainerSummary:
+        """`linked`: further names of the container. Callers don't change the answer."""
+        record = container.record
+        status = status_text(record, self._kit.clock.now_ns(), health_of(container))
+        shown = _Shown(record, sandbox, self._kit.networks.edition, status, image, linked)
+        known = self._known.get(container)
+        if known is None or not known[0].same(shown):
+            known = self._known[container] = shown, self._made(shown)
+        return known[1]
+
+    def _made(self, shown: _Shown) -> ContainerSummary:
+        record, sandbox = shown.record, shown.sandbox
+        return ContainerSummary(
+            id=record.id,
+            names=sorted([f"/{record.name}", *shown.linked]),
+            image=shown.image,
+            image_id=record.image_id,
+            command=_quoted(command_line(record.config)),
+            created=record.created_ns // NS,
+            ports=ports_of(record, sandbox),
+            labels=record.config.labels or {},
+            state=record.status.value,
+            status=shown.status,
+            host_config=SummaryHostConfig(
+                network_mode=record.host_config.network_mode,
+                annotations=record.host_config.annotations or msgspec.UNSET,
+            ),
+            network_settings=SummaryNetworks(networks=seen_networks(record, sandbox, self._kit.networks)),
+            mounts=[mount_point(mount) for mount in record.mounts],
+        )
+
+
+def health_of(container: Container) -> str:
+    """`starting`, `healthy`, `unhealthy`, or nothing without a health check. As with dockerd, a stopped container is
+    unhealthy."""
+    if container.health is None:
+        return ""
+    return str(container.health.status) if container.running else "unhealthy"
+
+
+def _quoted(line: Sequence[str]) -> str:
+    """The arguments are quoted where they have spaces, the program never, as with dockerd."""
+    quoted = (f"'{word}'" if any(char.isspace() for char in word) else word for word in line[1:])
+    return " ".join([*line[:1], *quoted])
+
+
+def mount_point(mount: MountRecord) -> MountPoint:
+    return MountPoint(
+        name=mount.name,
+        source=mount.source,
+        destination=mount.destination,
+        driver=mount.driver,
+        mode=mount.mode,
+        rw=mount.rw,
+        propagation=mount.propagation,
+        type=mount.type,
+    )
+
+
+def port_map(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, list[PortBinding] | None]:
+    """`NetworkSettings.Ports`: empty for a stopped container."""
+    if sandbox is None:
+        return {}
+    return {port: list(bindings) if bindings is not None else None for port, bindings in sandbox.ports.items()}
+
+
+def _number(port: str) -> int:
+    return int(port.partition("/")[0])
+
+
+def ports_of(record: ContainerRecord, sandbox: Sandbox | None) -> list[Port]:
+    """The list's `Ports`: exposed ports without a host side, published ports once for each binding."""
+    found: list[Port] = []
+    for key, bindings in sorted(port_map(record, sandbox).items(), key=lambda each: (_number(each[0]), each[0])):
+        number, _, protocol = key.partition("/")
+        if not bindings:
+            found.append(Port(private_port=int(number), type=protocol))
+        for binding in bindings or []:
+            found.append(
+                Port(
+                    ip=binding.host_ip,
+                    private_port=int(number),
+                    public_port=int(binding.host_port or 0),
+                    type=protocol,
+                )
+            )
+    return found

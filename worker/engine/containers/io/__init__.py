@@ -1,0 +1,1 @@
+"""Data into and out of containers: attach, logs, `docker cp` and export."""

@@ -1,0 +1,156 @@
+"""Attaching to a container's main process (v1.24 "Attach to a container").
+
+A client may attach before the process exists: `docker run` does. Such a client is connected before the process's first
+byte.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from api.errors import Conflict, ShoalError
+from api.types.stream import AttachOptions, LogOptions
+from worker.engine.containers.config.detach import parse_keys
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.io.logs import Logs
+from worker.engine.containers.lifecycle.streamcopy import Connection, Over, Wiring, pump
+from worker.engine.containers.states import Status
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import LogEnd, Stream
+
+
+class AttachSession:
+    """A client about to be attached: `run` the session, or `close` it."""
+
+    def __init__(
+        self,
+        kit: Kit,
+        logs: Logs,
+        container: Container,
+        options: AttachOptions,
+        future: asyncio.Future[Stream] | None,
+        quiet: LogEnd | None = None,
+    ) -> None:
+        """`quiet`: the end of the log, while no process writes."""
+        self._quiet = quiet
+        self._kit = kit
+        self._logs = logs
+        self._container = container
+        self._options = options
+        self._future = future
+        config = container.record.config
+        close_stdin = config.stdin_once and not config.tty
+        self._wiring = Wiring(
+            tty=config.tty,
+            framed=not (config.tty or options.raw),
+            stdin=options.stdin and config.open_stdin,
+            stdout=options.stdout,
+            stderr=options.stderr,
+            keys=parse_keys(options.detach_keys),
+            close_stdin=close_stdin,
+            leave_with_input=not close_stdin,
+        )
+
+    @property
+    def framed(self) -> bool:
+        """Each piece of output has a head."""
+        return self._wiring.framed
+
+    async def run(self, connection: Connection) -> None:
+        """Serve the client until the process ends, the client leaves or detaches. Closes the connection."""
+        try:
+            if self._options.logs:
+                await self._replay(connection)
+            if self._future is not None:
+                stream = await self._stream(connection)
+                if stream is not None:
+                    await self._pump(stream, connection)
+            await connection.write_eof()
+        except (ShoalError, ConnectionResetError):
+            pass  # the head is out: how the start failed is told by the start
+        finally:
+            self.close()
+            await connection.close()
+
+    async def _pump(self, stream: Stream, connection: Connection) -> None:
+        container = self._container
+        run_ended = container.run_ended  # the event of the run behind this stream
+        over = await pump(stream, connection, self._wiring)
+        if over is Over.DETACHED:
+            self._kit.events.publish("container", "detach", container.id, container.attributes())
+        elif over is Over.ENDED:
+            await run_ended.wait()  # after all output, the client finds the exit code
+
+    async def _replay(self, connection: Connection) -> None:
+        """Send the log up to the beginning of the stream: no byte is missing in between, and none comes twice. Without
+        a stream, send the whole log."""
+        options = LogOptions(stdout=self._options.stdout, stderr=self._options.stderr)
+        end, future = self._quiet, self._future
+        if future is not None and future.done() and future.exception() is None and self._quiet is None:
+            end = future.result().log_end
+        async for data in self._logs.frames(self._container, options, raw=self._options.raw, end=end):
+            await connection.write(data)
+
+    async def _stream(self, connection: Connection) -> Stream | None:
+        """The process's stream once the process exists; None if the client left before."""
+        assert self._future is not None
+        future = self._future
+        async with asyncio.TaskGroup() as group:
+            lost = group.create_task(connection.wait_lost())
+            waiting: set[asyncio.Future[Any]] = {future, lost}
+            await asyncio.wait(waiting, return_when="FIRST_COMPLETED")
+            lost.cancel()
+        return future.result() if future.done() else None
+
+    def close(self) -> None:
+        """Give up waiting."""
+        if self._future is not None and not self._future.done():
+            self._future.cancel()
+        if self._future in self._container.pending:
+            self._container.pending.remove(self._future)
+
+
+class Attacher:
+    def __init__(self, kit: Kit, logs: Logs) -> None:
+        self._kit = kit
+        self._logs = logs
+
+    async def attach(self, ref: str, options: AttachOptions) -> AttachSession:
+        """Register a client, who misses nothing from here on. Raises Conflict for a paused container."""
+        container = self._kit.store.get(ref)
+        if container.record.status is Status.PAUSED:
+            raise Conflict(f"Container {container.id} is paused. Unpause the container before attach")
+        if container.record.status is Status.RESTARTING:
+            raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
+        parse_keys(options.detach_keys)
+        future: asyncio.Future[Stream] | None = None
+        quiet: LogEnd | None = None
+        if options.stream:
+            future = asyncio.get_running_loop().create_future()
+            if container.process is not None:
+                await self._attach_now(container, future)
+            else:
+                quiet = _end_of(self._kit.layout.log(container.id))
+                container.pending.append(future)
+        self._kit.events.publish("container", "attach", container.id, container.attributes())
+        return AttachSession(self._kit, self._logs, container, options, future, quiet)
+
+    async def _attach_now(self, container: Container, future: asyncio.Future[Stream]) -> None:
+        assert container.process is not None
+        try:
+            future.set_result(await container.process.attach())
+        # the process has just ended: an empty stream follows, after the log if the client wants the log
+        except Conflict as error:
+            future.set_exception(error)
+            future.exception()
+
+
+def _end_of(log: Path) -> LogEnd:
+    """The end of a log without a writer."""
+    try:
+        found = log.stat()
+    except FileNotFoundError:
+        return LogEnd(0, 0)
+    return LogEnd(found.st_ino, found.st_size)

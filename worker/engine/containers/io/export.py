@@ -1,0 +1,44 @@
+"""GET /containers/{id}/export: the merged root as a tar stream."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.rootfs.inroot import make_working_directory
+from worker.engine.containers.rootfs.rootfs import Rootfs
+from worker.engine.containers.store import Container
+from worker.engine.files.tarwriter import Tree
+from worker.engine.idmap import SAME, IdMap
+
+
+class Exporter:
+    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
+        self._kit = kit
+        self._rootfs = rootfs
+
+    async def export(self, ref: str) -> AsyncIterator[bytes]:
+        """The tar in pieces. Raises NotFound before the first of them."""
+        container = self._kit.store.get(ref)
+        image = await self._kit.images.resolve(container.record.image_id)
+        return self._pieces(container, list(image.layers))
+
+    async def _pieces(self, container: Container, layers: list[Path]) -> AsyncIterator[bytes]:
+        remap = self._kit.remap_of(container.record)
+        async with self._rootfs.mounted(container.id, layers, remap) as root:
+            await self._kit.disk.run(make_working_directory, container.record, root, remap)
+            pieces = tar_tree(root, remap.ids)
+            while piece := await self._kit.disk.run(next, pieces, b""):
+                yield piece
+        self._kit.events.publish("container", "export", container.id, container.attributes())
+
+
+def tar_tree(root: Path, ids: IdMap = SAME) -> Iterator[bytes]:
+    """A tar of everything in `root` on its own file system, in pieces; blocking."""
+    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield from Tree(top, one_device=True, ids=ids).pieces()
+    finally:
+        os.close(top)

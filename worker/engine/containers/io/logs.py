@@ -1,0 +1,99 @@
+"""A container's log for clients: framed for two streams, raw for a terminal (v1.24 "Get container logs")."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+
+from api.errors import InvalidArgument, NotSupported
+from api.types.stream import LogOptions
+from api.wire.loglines import details_of, dressed
+from api.wire.stdcopy import frame
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.lifecycle.logshipper import about, attributes
+from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import STDERR, STDOUT, LogEnd
+from worker.engine.logs.drivers.options import readable
+from worker.engine.logs.entries import LogLine, Selection
+from worker.engine.logs.following import Follow, read_logs
+
+PACE_BYTES = 32 * 1024
+"""Bytes read at a time for a swarm's client, who may follow a hundred containers of this host, and be slow."""
+
+
+class Logs:
+    def __init__(self, kit: Kit) -> None:
+        self._kit = kit
+
+    def open(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]:
+        """The log as bytes for the wire. Raises NotFound, and NotSupported if the container keeps no log."""
+        return self.frames(self._readable(ref), options)
+
+    def lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine], None]:
+        """The log in small lists, in the order of the file. With `follow` the log ends with `over`, and need not exist
+        yet. Raises as `open`."""
+        container = self._readable(ref)
+        return self._read(container, options, options.follow, over, pace=PACE_BYTES)
+
+    def attributes(self, ref: str) -> dict[str, str]:
+        """The attributes of every line, chosen by the log options `labels`, `env` and `tag`."""
+        return _attributes(self._kit.store.get(ref).record)
+
+    def _readable(self, ref: str) -> Container:
+        container = self._kit.store.get(ref)
+        if not readable(container.record.host_config.log_config):
+            raise NotSupported("configured logging driver does not support reading")
+        return container
+
+    async def frames(
+        self, container: Container, options: LogOptions, *, raw: bool = False, end: LogEnd | None = None
+    ) -> AsyncIterator[bytes]:
+        """Like `open`, but empty for a container without a log. `raw` is without frames even without a terminal. `end`:
+        nothing written after this moment, but incomplete lines too."""
+        if not readable(container.record.host_config.log_config):
+            return
+        raw = raw or container.record.config.tty
+        lines = self._read(container, options, options.follow and container.live, container.run_ended, end)
+        details = details_of(_attributes(container.record)) if options.details else None
+        plain = not (options.timestamps or options.details)
+        async for some in lines:
+            if plain:
+                texts = [line.data for line in some]
+            else:
+                texts = [dressed(x.data, x.time_ns, timestamps=options.timestamps, details=details) for x in some]
+            if not raw:
+                streams = (STDERR if line.stream == "stderr" else STDOUT for line in some)
+                texts = list(map(frame, streams, texts))
+            data = b"".join(texts)
+            if data:
+                yield data
+        for stream, rest in (end.rests if end is not None else {}).items():
+            if rest and (options.stdout if stream == STDOUT else options.stderr):
+                yield rest if raw else frame(stream, rest)
+
+    def _read(
+        self,
+        container: Container,
+        options: LogOptions,
+        follow: bool,
+        over: asyncio.Event,
+        end: LogEnd | None = None,
+        pace: int = 0,
+    ) -> AsyncGenerator[list[LogLine], None]:
+        streams = [name for name, shown in (("stdout", options.stdout), ("stderr", options.stderr)) if shown]
+        return read_logs(
+            self._kit.layout.log(container.id),
+            Selection(options.since_ns, options.until_ns, options.tail, frozenset(streams)),
+            follow=Follow(over, self._kit.directories) if follow else None,
+            pool=self._kit.disk,
+            end=(end.inode, end.size) if end is not None else None,
+            pace=pace,
+        )
+
+
+def _attributes(record: ContainerRecord) -> dict[str, str]:
+    try:
+        return attributes(record)
+    except InvalidArgument:  # the tag: earlier releases started such containers
+        return dict(about(record).extra)

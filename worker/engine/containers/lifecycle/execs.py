@@ -1,0 +1,400 @@
+"""Other processes in running containers (v1.24 "Exec Create" to "Exec Inspect").
+
+An exec is created first and started once, and ends with its container. Each change is written down (`execfiles`) before
+clients hear of the change, so a restarted daemon finds every exec, running or ended.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError
+from api.types.exec import ExecAnswer, ExecBody, ExecInspect, ProcessConfig
+from base.ids import hex_id, with_prefix
+from worker.engine.containers.config.config import as_list, check_console_size, merge_env
+from worker.engine.containers.config.detach import parse_keys
+from worker.engine.containers.config.security import apparmor_profile, check_security
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.lifecycle import namespaces
+from worker.engine.containers.lifecycle.execfiles import ExecRecord, ExecRecords
+from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_env
+from worker.engine.containers.lifecycle.start import exit_code_of
+from worker.engine.containers.lifecycle.streamcopy import Connection, Over, Wiring, pump
+from worker.engine.containers.rootfs.inroot import read_text
+from worker.engine.containers.states import Status, not_running
+from worker.engine.containers.store import Container
+from worker.engine.files import pathcalls
+from worker.engine.interfaces import STDOUT, Process, ProcessIO, Stream
+from worker.engine.runtime import apparmor, capabilities, users
+from worker.engine.runtime.spec import ProcessSettings, Rlimit, process
+
+log = logging.getLogger(__name__)
+
+_USER_FILE_MOUNTS = ("/etc", "/etc/passwd", "/etc/group")
+
+LOST_CODE = 255
+"""Told as exit code if the true exit code is lost."""
+FINISHED_KEPT = 64
+"""Number of ended execs kept for inspection, per container."""
+
+
+class Exec(msgspec.Struct):
+    """An exec of a container."""
+
+    id: str
+    container: Container
+    body: ExecBody
+    command: list[str]
+    started: bool = False
+    process: Process | None = None
+    running: bool = False
+    exit_code: int | None = None
+    pid: int = 0
+
+    def record(self) -> ExecRecord:
+        return ExecRecord(
+            id=self.id,
+            container_id=self.container.id,
+            body=self.body,
+            command=self.command,
+            started=self.started,
+            exit_code=self.exit_code,
+            pid=self.pid,
+        )
+
+
+class ExecSession:
+    """The client of an exec before its start: `run` the session on the client's connection, or `close` it.
+
+    The command starts once the connection is taken over, as with dockerd. Some clients lose output sent in one piece
+    with the head of the answer. A command that fails to start is reported in the stream: clients wait for a connection
+    and read the exit code afterwards, as with any other command.
+    """
+
+    def __init__(self, execs: Execs, item: Exec, wiring: Wiring) -> None:
+        self._execs = execs
+        self._item = item
+        self._wiring = wiring
+
+    @property
+    def framed(self) -> bool:
+        """Each piece of output has a head."""
+        return self._wiring.framed
+
+    async def run(self, connection: Connection) -> None:
+        """Serve the client until the process ends, the client leaves or detaches. Closes the connection."""
+        try:
+            try:
+                stream = await self._execs.launch(self._item, attached=True)
+            except ShoalError as error:
+                text = f"{error.message}\r\n".encode()
+                await connection.write(self._wiring.dress(STDOUT, text))
+            else:
+                assert stream is not None
+                await self._serve(stream, connection)
+            await connection.write_eof()
+        except ConnectionResetError:
+            pass
+        finally:
+            await connection.close()
+
+    async def _serve(self, stream: Stream, connection: Connection) -> None:
+        over = await pump(stream, connection, self._wiring)
+        if over is Over.DETACHED:
+            self._execs.publish(self._item, "exec_detach")
+        elif over is Over.ENDED:
+            await self._execs.settled(self._item)
+
+    async def close(self) -> None:
+        """Leave without having run."""
+        self._item.started = False
+
+
+class Execs:
+    """All execs of this daemon."""
+
+    def __init__(self, kit: Kit) -> None:
+        self._kit = kit
+        self._records = ExecRecords(kit.layout.execs)
+        self._execs: dict[str, Exec] = {}
+
+    async def restore(self) -> None:
+        """After a restart of the daemon, before ended containers are swept: watch running execs again, and read the
+        exit codes of ended execs."""
+        orphans = []
+        for record in await self._kit.disk.run(self._records.load):
+            container = self._kit.store.find(record.container_id)
+            if container is None:
+                orphans.append(record.id)
+                continue
+            item = Exec(record.id, container, record.body, record.command, record.started)
+            item.exit_code, item.pid = record.exit_code, record.pid
+            self._execs[item.id] = item
+            if item.exit_code is None:
+                container.execs.add(item.id)
+                if item.started:
+                    await self._adopt(item)
+            else:  # the daemon may have crashed between saving the exit code and cleaning up
+                await self._kit.runtime.forget_exec(container.id, item.id)
+        await self._kit.disk.run(self._records.remove, orphans)
+
+    async def _adopt(self, item: Exec) -> None:
+        try:
+            process = await self._kit.runtime.adopt_exec(item.container.id, item.id)
+        except (ShoalError, OSError) as error:
+            log.error("exec can't be adopted exec=%s error=%s", item.id[:12], error)
+            process = None
+        if process is None:  # the process never started, or left no trace
+            await self._ended(item, LOST_CODE)
+            return
+        item.process, item.running = process, True
+        item.pid = item.pid or process.pid
+        self._kit.owner.spawn(self._watch(item, process), name=f"exec {item.id[:12]}")
+
+    async def _save(self, item: Exec) -> None:
+        """Raises Internal."""
+        try:
+            await self._kit.disk.run(self._records.save, item.record())
+        except OSError as error:
+            raise Internal(f"exec {item.id}: {error}") from error
+
+    async def create(self, ref: str, body: ExecBody) -> ExecAnswer:
+        """Prepare an exec; nothing runs yet.
+
+        Raises Conflict if the container does not run or is paused, InvalidArgument for a user whom it does not know.
+        """
+        command = as_list(body.cmd)
+        if not command or not command[0]:
+            raise InvalidArgument("No exec command specified")
+        container = self._kit.store.get(ref)
+        _check_running(container, ref)
+        parse_keys(body.detach_keys)
+        check_console_size(body.console_size)
+        if body.user:  # an unknown user is an error of the request, not of the command
+            await self._identity(container, body.user)
+        item = Exec(hex_id(), container, body, command)
+        await self._save(item)
+        self._execs[item.id] = item
+        container.execs.add(item.id)
+        await self._forget_old(container)
+        self._kit.runtime.expect()
+        self.publish(item, f"exec_create: {_told(command)}")
+        return ExecAnswer(id=item.id)
+
+    def get(self, exec_id: str) -> Exec:
+        """By id or unique prefix. Raises NotFound."""
+        found = self._execs.get(exec_id)
+        if found is None:
+            matches = with_prefix(exec_id, self._execs)
+            found = self._execs[matches[0]] if len(matches) == 1 else None
+        if found is None:
+            raise NotFound(f"No such exec instance: {exec_id}")
+        return found
+
+    async def start(
+        self, exec_id: str, *, detach: bool, tty: bool, console_size: list[int] | None = None
+    ) -> ExecSession | None:
+        """Start an exec. Without `detach`, the client's session starts the command.
+
+        Raises Conflict if the exec was started before, or if the container does not run or is paused. With `detach`,
+        also raises the error of a failed start. `tty` means raw output for this client; `create` settled whether the
+        command has a terminal.
+        """
+        item = self.get(exec_id)
+        _check_running(item.container, item.container.id)
+        if item.started:
+            state = "is already running" if item.running else "has already run"
+            raise Conflict(f"Error: Exec command {item.id} {state}")
+        check_console_size(console_size)
+        item.started = True
+        body = item.body = msgspec.structs.replace(item.body, console_size=console_size or item.body.console_size)
+        if detach or not (body.attach_stdin or body.attach_stdout or body.attach_stderr):
+            await self.launch(item, attached=False)
+            return None
+        wiring = Wiring(
+            tty=body.tty,
+            framed=not tty,
+            stdin=body.attach_stdin,
+            stdout=body.attach_stdout,
+            stderr=body.attach_stderr,
+            keys=parse_keys(body.detach_keys),
+            close_stdin=True,
+        )
+        return ExecSession(self, item, wiring)
+
+    async def launch(self, item: Exec, *, attached: bool) -> Stream | None:
+        """Run the command. Raises the error of a failed start, after keeping the exit code for this error."""
+        body = item.body
+        io = ProcessIO(tty=body.tty, stdin=attached and body.attach_stdin, stdin_once=True, detached=not attached)
+        io = replace(io, keep_exit=True, owner=self._kit.remap_of(item.container.record).ids.root)
+        try:
+            settings = await self._settings(item)
+            await self._save(item)
+            self.publish(item, f"exec_start: {_told(item.command)}")  # as with dockerd, also if the command can't start
+            running = await self._kit.runtime.exec(item.container.id, item.id, process(settings, self._kit.host), io)
+        except NotFound as error:  # the container has just ended
+            raise not_running(item.container.id) from error
+        except ShoalError as error:
+            await self._not_launched(item, error)
+            raise
+        except OSError as error:  # no open files are left, or the like
+            failure = Internal(f"exec failed: {error}")
+            await self._not_launched(item, failure)
+            raise failure from error
+        item.process, item.pid, item.running = running, running.pid, True
+        stream = await running.attach() if attached else None
+        self._kit.owner.spawn(self._watch(item, running), name=f"exec {item.id[:12]}")
+        return stream
+
+    async def _not_launched(self, item: Exec, error: ShoalError) -> None:
+        """Clients take a missing exit code for success."""
+        item.exit_code = exit_code_of(error.message)
+        item.container.execs.discard(item.id)
+        with suppress(Internal):  # the cause may keep the record from being written, too
+            await self._save(item)
+
+    async def run(self, container: Container, command: list[str]) -> tuple[Process, Stream]:
+        """A command of the engine's own (a health check) with the container's settings; not kept here."""
+        item = Exec(hex_id(), container, ExecBody(), command)
+        settings = await self._settings(item)
+        io = ProcessIO(owner=self._kit.remap_of(container.record).ids.root)
+        running = await self._kit.runtime.exec(container.id, item.id, process(settings, self._kit.host), io)
+        return running, await running.attach()
+
+    async def _identity(self, container: Container, user: str) -> users.Identity:
+        """The user by the files of the running container. Raises InvalidArgument."""
+        # Through the process: the overlay may be mounted in the namespace of an earlier daemon only.
+        root = Path(f"/proc/{container.record.pid}/root")
+
+        def read() -> tuple[str, str]:
+            return read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
+
+        over_etc = [mount.source for mount in container.record.mounts if mount.destination in _USER_FILE_MOUNTS]
+        passwd, group = await (pathcalls.run(over_etc[0], read) if over_etc else self._kit.disk.run(read))
+        return users.resolve(user, passwd, group, container.record.host_config.group_add or [])
+
+    async def _settings(self, item: Exec) -> ProcessSettings:
+        record, body = item.container.record, item.body
+        config, wish = record.config, record.host_config
+        identity = await self._identity(item.container, body.user or config.user)
+        env = [*merge_env(config.env or [], await namespaces.link_env(self._kit, record)), *(body.env or [])]
+        security = check_security(wish.security_opt or [])
+        profile = apparmor_profile(wish, self._kit.host)
+        if profile:
+            await self._kit.disk.run(apparmor.need, profile)
+        chosen = chosen_capabilities(wish, self._kit.host)
+        if body.privileged:
+            chosen = capabilities.choose(privileged=True, bounding=self._kit.host.capabilities)
+        return ProcessSettings(
+            args=item.command,
+            env=process_env(record, identity, env, tty=body.tty),
+            cwd=body.working_dir or config.working_dir or "/",
+            user=identity.user,
+            tty=body.tty,
+            console_size=body.console_size,
+            capabilities=chosen,
+            no_new_privileges=security.no_new_privileges,
+            apparmor=profile,
+            rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in wish.ulimits or []],
+            oom_score_adj=wish.oom_score_adj or None,
+        )
+
+    async def _watch(self, item: Exec, running: Process) -> None:
+        ended = await running.wait()
+        await self._ended(item, ended.code)
+
+    async def _ended(self, item: Exec, code: int) -> None:
+        item.exit_code, item.running, item.process = code, False, None
+        item.container.execs.discard(item.id)
+        self.publish(item, "exec_die", exitCode=str(code))
+        if item.id not in self._execs:
+            return  # the container has been removed
+        try:
+            await self._save(item)
+        except Internal as error:
+            log.error("the exit of an exec is kept in memory only exec=%s error=%s", item.id[:12], error.message)
+        await self._kit.runtime.forget_exec(item.container.id, item.id)
+
+    async def settled(self, item: Exec) -> None:
+        """Wait until the exit code can be read: a client may ask for the exit code as soon as the output ends."""
+        if item.process is not None:
+            ended = await item.process.wait()
+            item.exit_code, item.running = ended.code, False
+
+    async def resize(self, exec_id: str, height: int, width: int) -> None:
+        """Height and width in characters. Raises Conflict if the command does not run or has no terminal."""
+        item = self.get(exec_id)
+        if item.process is None or not item.running:
+            raise Conflict(f"Exec command {item.id} is not running")
+        if not item.body.tty:
+            raise Conflict(f"Exec command {item.id} has no tty")
+        await item.process.resize(height, width)
+
+    def inspect(self, exec_id: str) -> ExecInspect:
+        item = self.get(exec_id)
+        body = item.body
+        return ExecInspect(
+            id=item.id,
+            container_id=item.container.id,
+            detach_keys=body.detach_keys,
+            exit_code=item.exit_code,
+            open_stderr=body.attach_stderr,
+            open_stdin=body.attach_stdin,
+            open_stdout=body.attach_stdout,
+            process_config=ProcessConfig(
+                arguments=item.command[1:],
+                entrypoint=item.command[0],
+                privileged=body.privileged,
+                tty=body.tty,
+                user=body.user,
+            ),
+            running=item.running,
+            pid=item.pid,
+        )
+
+    def publish(self, item: Exec, action: str, **extra: str) -> None:
+        container = item.container
+        attributes = container.attributes(execID=item.id, **extra)
+        self._kit.events.publish("container", action, container.id, attributes)
+
+    async def forget(self, container: Container) -> None:
+        """Drop the execs of a removed container."""
+        await self._drop([key for key, item in self._execs.items() if item.container is container])
+        container.execs.clear()
+
+    async def forget_unstarted(self, container: Container) -> None:
+        """Drop the execs that were made for a run that has ended: a later run must not start them."""
+        if waiting := [key for key in container.execs if key in self._execs and not self._execs[key].started]:
+            container.execs.difference_update(waiting)
+            await self._drop(waiting)
+
+    async def _drop(self, ids: list[str]) -> None:
+        for exec_id in ids:
+            self._execs.pop(exec_id)
+        await self._kit.disk.run(self._records.remove, ids)
+
+    async def _forget_old(self, container: Container) -> None:
+        finished = [
+            item for item in self._execs.values() if item.container is container and item.started and not item.running
+        ]
+        await self._drop([item.id for item in finished[:-FINISHED_KEPT]])
+
+
+def _told(command: list[str]) -> str:
+    """The command's text in events: the program, a space, the arguments."""
+    return f"{command[0]} {' '.join(command[1:])}"
+
+
+def _check_running(container: Container, called: str) -> None:
+    """`called`: the client's name for the container."""
+    if container.record.status is Status.PAUSED:
+        raise Conflict(f"Container {called} is paused, unpause the container before exec")
+    if container.record.status is Status.RESTARTING:
+        raise Conflict(f"Container {called} is restarting, wait until the container is running")
+    if not container.running:
+        raise not_running(container.id)

@@ -1,0 +1,194 @@
+"""Health checks: a command runs in the container again and again, and its exit codes tell the container's health (v1.24
+Healthcheck).
+
+The judgement is pure. The loop belongs to a single run of the container and ends with the run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+from collections import deque
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import ShoalError
+from api.types.container import HealthConfig
+from base.clock import NS
+from base.histogram import Durations
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.lifecycle.execs import Execs
+from worker.engine.containers.states import Status
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import Process, Stream
+
+log = logging.getLogger(__name__)
+
+STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
+INTERVAL_NS = 30 * NS
+TIMEOUT_NS = 30 * NS
+START_INTERVAL_NS = 5 * NS
+RETRIES = 3
+PROBES_KEPT = 5
+OUTPUT_BYTES_MAX = 4096
+HUNG_EXIT_CODE = -1
+KILLED_EXIT_CODE = 128 + signal.SIGKILL
+_END_HEARD_S = 2.0
+_EXITING = 0x4
+"""The kernel's flag (`PF_EXITING`) of a process that is being taken down."""
+
+
+class Probe(msgspec.Struct, frozen=True):
+    """A finished check."""
+
+    start_ns: int
+    end_ns: int
+    exit_code: int
+    output: str
+
+
+class Watch(msgspec.Struct):
+    """The health of a run."""
+
+    status: str = STARTING
+    streak: int = 0
+    """Failures in a row."""
+    log: deque[Probe] = msgspec.field(default_factory=lambda: deque(maxlen=PROBES_KEPT))
+
+
+def command(config: HealthConfig | None, shell: Sequence[str] | None = None) -> list[str] | None:
+    """The command to run, None without a check."""
+    test = (config.test if config else None) or []
+    if len(test) < 2 or test[0] not in ("CMD", "CMD-SHELL"):  # dockerd takes other words, and checks nothing
+        return None
+    return [*(shell or ("/bin/sh", "-c")), " ".join(test[1:])] if test[0] == "CMD-SHELL" else test[1:]
+
+
+def judge(status: str, streak: int, *, passed: bool, starting: bool, retries: int) -> tuple[str, int]:
+    """(status, streak) after a check. Failures within the start period do not count."""
+    if passed:
+        return HEALTHY, 0
+    if starting and status == STARTING:
+        return status, 0
+    streak += 1
+    return (UNHEALTHY if streak >= retries else status), streak
+
+
+def pause_ns(config: HealthConfig, status: str, age_ns: int) -> int:
+    """The pause before the next check. A starting container is checked more often, so clients hear early of a healthy
+    container."""
+    interval = config.interval or INTERVAL_NS
+    if status == STARTING and age_ns < config.start_period:
+        return config.start_interval or min(interval, START_INTERVAL_NS)
+    return interval
+
+
+class HealthChecks:
+    def __init__(self, kit: Kit, execs: Execs) -> None:
+        self._kit = kit
+        self._execs = execs
+        self.checks = Durations()
+        """All finished checks; `failed` counts checks with a bad result."""
+
+    def begin(self, container: Container) -> None:
+        """Watch a run from its start or adoption, if the container has a health check."""
+        config = container.record.config.healthcheck
+        line = command(config, container.record.config.shell)
+        before, container.health = container.health, None
+        if line is None and config is not None and (config.test or ["NONE"])[0] not in ("", "NONE"):
+            log.warning("no health check: Test begins with neither CMD nor CMD-SHELL container=%s", container.id[:12])
+        if config is not None and line is not None:
+            container.health = watch = Watch()
+            if before is not None:
+                watch.log = before.log  # why the last run failed is still of interest
+            self._kit.owner.spawn(self._watch(container, watch, config, line), name=f"health {container.id[:12]}")
+
+    async def _watch(self, container: Container, watch: Watch, config: HealthConfig, line: list[str]) -> None:
+        ended = container.run_ended
+        while not ended.is_set():
+            age = self._kit.clock.now_ns() - container.record.started_ns
+            try:
+                async with asyncio.timeout(pause_ns(config, watch.status, age) / NS):
+                    await ended.wait()
+            except TimeoutError:
+                if container.record.status is Status.RUNNING:
+                    await self._check(container, watch, config, line, ended)
+
+    async def _check(
+        self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
+    ) -> None:
+        begun = self._kit.clock.now_ns()
+        code, output = await self._probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
+        now = self._kit.clock.now_ns()
+        if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _exiting(container.record.pid)):
+            # The kernel ends all processes of a container, and lets no more in, before the engine hears of the end.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_END_HEARD_S):
+                    await ended.wait()
+        if ended.is_set() or not container.running:
+            return  # the check failed because the container ended
+        watch.log.append(Probe(begun, now, code, output))
+        self.checks.observe((now - begun) / NS)
+        self.checks.failed += code != 0
+        before = watch.status
+        watch.status, watch.streak = judge(
+            before,
+            watch.streak,
+            passed=code == 0,
+            starting=begun - container.record.started_ns < config.start_period,
+            retries=config.retries or RETRIES,
+        )
+        if watch.status != before:
+            action = f"health_status: {watch.status}"
+            self._kit.events.publish("container", action, container.id, container.attributes())
+
+    async def _probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
+        """(exit code, beginning of the output)."""
+        try:
+            process, stream = await self._execs.run(container, line)
+        except ShoalError as error:
+            return HUNG_EXIT_CODE, error.message
+        output = bytearray()
+        try:
+            async with asyncio.timeout(timeout_s):
+                await _collect(stream, output)
+                return (await process.wait()).code, _text(output)
+        except TimeoutError:
+            _kill(process)
+            time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
+            told = f": {_text(output)}" if output else ""
+            return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){told}"
+        finally:
+            await stream.close()
+
+
+async def _collect(stream: Stream, found: bytearray) -> None:
+    """The beginning, with one byte more than is shown if there is more."""
+    async for _, data in stream:
+        found += data[: OUTPUT_BYTES_MAX + 1 - len(found)]
+
+
+def _text(output: bytearray) -> str:
+    more = "..." if len(output) > OUTPUT_BYTES_MAX else ""
+    return output[:OUTPUT_BYTES_MAX].decode("utf-8", "replace") + more
+
+
+def _exiting(pid: int) -> bool:
+    """Whether a process has ended, or will as soon as its children are gone."""
+    try:
+        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+    return state in "ZX" or bool(int(fields[5]) & _EXITING)
+
+
+def _kill(process: Process) -> None:
+    try:
+        os.kill(process.pid, signal.SIGKILL)
+    except ProcessLookupError:
+        log.debug("a health check ended while it was being killed pid=%s", process.pid)

@@ -1,0 +1,216 @@
+"""Sends the log lines of containers to remote receivers (syslog, gelf, fluentd, journald).
+
+A container never waits for a receiver. The container's monitor writes the log file; a task for each container sends
+lines from the file and keeps the last sent place on disk. So lines written while the daemon or the receiver was down
+are sent later, each at least once, while the file still has them. An unreachable receiver is tried again until the
+removal of the container.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import Internal, InvalidArgument
+from base.clock import rfc3339nano
+from base.supervise import cancel_and_wait
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.store import Container
+from worker.engine.logs.drivers.connections import Link
+from worker.engine.logs.drivers.driver import Driver
+from worker.engine.logs.drivers.info import About, chosen, tag
+from worker.engine.logs.drivers.options import REMOTE, is_remote
+from worker.engine.logs.drivers.plugin import PluginDriver
+from worker.engine.logs.entries import LogLine
+from worker.engine.logs.following import pause
+from worker.engine.logs.reader import Cursor, LogReader
+
+log = logging.getLogger(__name__)
+
+FINISH_S, UNREACHABLE_S = 10.0, 1.0
+"""Seconds that the removal of a container waits for its last lines to be sent: as long as dockerd if the receiver takes
+lines, shorter if the receiver can't be reached."""
+
+
+class Shipping:
+    """The senders of this daemon."""
+
+    def __init__(self, kit: Kit) -> None:
+        self._kit = kit
+        self._shipments: dict[str, tuple[_Shipment, asyncio.Task[None]]] = {}
+
+    async def check(self, record: ContainerRecord) -> None:
+        """Before a start: can the receiver be reached, and is the tag a template? Raises Internal, as dockerd does, if
+        not."""
+        try:
+            if is_remote(record.host_config.log_config):
+                await self._driver(record).check()
+            else:
+                attributes(record)
+        except InvalidArgument as error:
+            raise Internal(f"failed to initialize logging driver: {error.message}") from None
+        except OSError as error:
+            raise Internal(f"failed to initialize logging driver: {error.strerror or error}") from None
+
+    def begin(self, container: Container) -> None:
+        """Send all lines of the log, present and future, until the container has ended. Idempotent."""
+        if not is_remote(container.record.host_config.log_config) or container.id in self._shipments:
+            return
+        try:
+            driver = self._driver(container.record)
+        except InvalidArgument:
+            return  # the tag is bad: the container never started
+        shipment = _Shipment(self._kit, container, driver)
+        task = self._kit.owner.spawn(self._ship(shipment), name=f"ship {container.id[:12]}")
+        self._shipments[container.id] = (shipment, task)
+
+    def _driver(self, record: ContainerRecord) -> Driver | PluginDriver:
+        """Raises InvalidArgument for a malformed tag."""
+        wanted = record.host_config.log_config
+        if wanted.type in REMOTE:
+            return Driver(wanted.type, wanted.config or {}, about(record))
+        return PluginDriver(wanted.type, about(record), self._kit.plugins)
+
+    async def _ship(self, shipment: _Shipment) -> None:
+        try:
+            while not await shipment.run():
+                pass
+        finally:
+            # No await between the last look at the container and this line: a new run begins a new shipment.
+            self._shipments.pop(shipment.container.id, None)
+
+    async def finish(self, container_id: str) -> None:
+        """The log is about to be removed: wait a while for unsent lines."""
+        found = self._shipments.get(container_id)
+        if found is None:
+            return
+        shipment, task = found
+        done, _ = await asyncio.wait([task], timeout=UNREACHABLE_S)
+        if not done and shipment.reachable:
+            await asyncio.wait([task], timeout=FINISH_S - UNREACHABLE_S)
+        if not task.done():
+            log.warning("container removed before its log was sent container=%s", container_id[:12])
+            await cancel_and_wait(task)
+
+
+class _Shipment:
+    """Sends the lines of a single container."""
+
+    def __init__(self, kit: Kit, container: Container, driver: Driver | PluginDriver) -> None:
+        self._kit = kit
+        self.container = container
+        self._driver = driver
+        self._link: Link | None = None
+        self.reachable = True
+
+    async def run(self) -> bool:
+        """Send until the container has ended and all lines are sent. False if the container runs again meanwhile."""
+        kit, container = self._kit, self.container
+        reader = LogReader(kit.layout.log(container.id))
+        place = kit.layout.sent(container.id)
+        with kit.directories.watch(kit.layout.directory(container.id)) as changed:
+            return await self._run(reader, place, changed)
+
+    async def _run(self, reader: LogReader, place: Path, changed: asyncio.Event | None) -> bool:
+        kit, container = self._kit, self.container
+        try:
+            cursor = await kit.disk.run(_load, place)
+            if cursor is not None and not await kit.disk.run(reader.resume, cursor):
+                log.warning("log rotated before it was sent, lines are lost container=%s", container.id[:12])
+            while True:
+                # Asked before reading, so all lines written before the end are read.
+                over = container.run_ended.is_set()
+                if changed is not None:
+                    changed.clear()
+                lines = await kit.disk.run(reader.read)
+                if lines:
+                    await self._send(lines)
+                    await kit.disk.run(_save, place, reader.cursor())
+                elif over:
+                    if self._link is not None:
+                        await self._link.finish()
+                    return container.run_ended.is_set()
+                else:
+                    await pause(container.run_ended, changed)
+        finally:
+            reader.close()
+            self._hang_up()
+
+    async def _send(self, lines: Sequence[LogLine]) -> None:
+        messages, acks = self._driver.encode(lines)
+        while messages:
+            try:
+                if self._link is None:
+                    self._link = await self._driver.connect()
+                await self._link.send(messages, acks)
+            except OSError as error:
+                self._tell(False, error)
+                self._hang_up()
+                await asyncio.sleep(self._driver.retry_s)
+            else:
+                self._tell(True)
+                return
+
+    def _tell(self, reachable: bool, error: OSError | None = None) -> None:
+        if reachable != self.reachable:
+            self.reachable = reachable
+            words = "log receiver is back" if reachable else "log receiver can't be reached, lines wait"
+            log.warning("%s container=%s error=%s", words, self.container.id[:12], error)
+
+    def _hang_up(self) -> None:
+        link, self._link = self._link, None
+        if link is not None:
+            link.close()
+
+
+def attributes(record: ContainerRecord) -> dict[str, str]:
+    """The attributes of every line for `docker logs --details`. Raises InvalidArgument for a malformed tag."""
+    facts = about(record)
+    template = facts.options.get("tag", "")
+    return {**facts.extra, "tag": tag(template, facts)} if template else dict(facts.extra)
+
+
+def about(record: ContainerRecord) -> About:
+    """The container as log drivers know it."""
+    config, options = record.config, record.host_config.log_config.config or {}
+    labels, env = config.labels or {}, config.env or []
+    return About(
+        id=record.id,
+        name=record.name,
+        image=config.image,
+        image_id=record.image_id,
+        command=[record.path, *record.args],
+        created=rfc3339nano(record.created_ns),
+        hostname=socket.gethostname(),
+        pid=os.getpid(),
+        extra=chosen(options, labels, env),
+        options=options,
+        labels=labels,
+        env=env,
+    )
+
+
+def _load(path: Path) -> Cursor | None:
+    """None before the first sent line. A damaged file (after a power loss) counts as none: all lines are sent again."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Cursor)
+    except (OSError, msgspec.MsgspecError):
+        return None
+
+
+def _save(path: Path, cursor: Cursor | None) -> None:
+    if cursor is None:
+        return
+    temporary = path.with_suffix(".tmp")
+    try:
+        temporary.write_bytes(msgspec.json.encode(cursor))
+        temporary.rename(path)
+    except OSError as error:
+        log.warning("how far a log was sent can't be kept, lines may be sent twice file=%s error=%s", path, error)

@@ -1,0 +1,139 @@
+"""Namespaces shared between containers, and the container's request to the room of networks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from api.errors import Conflict, NotFound
+from worker.engine.containers.config import links
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.endpoints import networks_of
+from worker.engine.containers.model import ContainerRecord
+from worker.engine.interfaces import NetworkRequest
+
+_ONCE = {"pid": "container {0} is not running", "ipc": "can't join IPC of container {0}: container {0} is not running"}
+
+
+def network_request(
+    kit: Kit, record: ContainerRecord, *, checking: bool = False, linked: Sequence[links.Linked] = ()
+) -> NetworkRequest:
+    """The container's request to the room of networks. Raises Conflict if the container joins the network of a stopped
+    container, unless `checking`."""
+    config, wish = record.config, record.host_config
+    mode = "none" if config.network_disabled else wish.network_mode
+    alone = False
+    if record.left_mode and not config.network_disabled:
+        left = networks_of(record, None)
+        own = "bridge" if mode == "default" else mode
+        mode, alone = own if own in left else next(iter(left), ""), not left
+    join = None
+    if mode.startswith("container:") and not checking:
+        join = Path(namespace(kit, mode, "net"))
+    return NetworkRequest(
+        container_id=record.id,
+        container_name=record.name,
+        hostname=config.hostname,
+        domainname=config.domainname,
+        mode=mode,
+        alone=alone,
+        join=join,
+        endpoints={} if config.network_disabled else record.endpoints,
+        ports={port: bindings for port, bindings in (wish.port_bindings or {}).items() if bindings},
+        exposed=sorted(config.exposed_ports or {}),
+        publish_all=wish.publish_all_ports,
+        dns=[server for server in wish.dns or [] if server],
+        dns_search=[domain for domain in wish.dns_search or [] if domain],
+        dns_options=[option for option in wish.dns_options or [] if option],
+        extra_hosts=[*(wish.extra_hosts or []), *map(links.host_entry, linked)],
+        mac_address=config.mac_address,
+        without_ipv6=without_ipv6(wish.sysctls or {}),
+        directory=kit.layout.directory(record.id),
+        userns=kit.remap_of(record).namespace,
+    )
+
+
+def shapes_links(sysctls: Mapping[str, str]) -> bool:
+    """Whether the links must be there when the runtime applies these settings: those of a link need the link, and
+    defaults for new links would change the container's own."""
+    return any(name.startswith(("net.ipv4.", "net.ipv6.")) for name in sysctls)
+
+
+def without_ipv6(sysctls: Mapping[str, str]) -> bool:
+    """Whether the container's loopback has no IPv6: by that dockerd decides."""
+    return any(sysctls.get(f"net.ipv6.conf.{link}.disable_ipv6", "0").strip() != "0" for link in ("all", "lo"))
+
+
+async def linked(kit: Kit, record: ContainerRecord) -> list[links.Linked]:
+    """The targets of the container's links on the default bridge. Raises Conflict for a target that has stopped or
+    gone."""
+    return [await _target(kit, record, name, alias) for name, alias in _links(record)]
+
+
+async def link_env(kit: Kit, record: ContainerRecord) -> list[str]:
+    """Variables of the container's links, for a command in it. Links whose target has stopped or gone have none: the
+    command can run without them."""
+    found: list[str] = []
+    for name, alias in _links(record):
+        with contextlib.suppress(Conflict, NotFound):
+            found += links.variables(record.name, await _target(kit, record, name, alias))
+    return found
+
+
+def _links(record: ContainerRecord) -> list[tuple[str, str]]:
+    wish = record.host_config
+    linked = links.on_default_bridge(wish) and "bridge" in networks_of(record, None)
+    return [links.parse_link(link) for link in wish.links or ()] if linked else []
+
+
+async def _target(kit: Kit, record: ContainerRecord, name: str, alias: str) -> links.Linked:
+    try:
+        other = kit.store.network_owner(name)
+    except NotFound:  # a 404 would say that the container with the link is not there
+        raise _not_running(name, record, alias) from None
+    sandbox = await kit.networks.sandbox(other.id)
+    if not other.running:
+        raise _not_running(other.record.name, record, alias)
+    if "bridge" not in networks_of(other.record, sandbox):
+        once = f"Cannot link to /{other.record.name}, as it does not belong to the default network"
+        raise Conflict(f"container {other.id} not attached to default bridge network", once=once)
+    endpoint = sandbox.endpoints.get("bridge") if sandbox is not None else None
+    config = other.record.config
+    ports = [*(config.exposed_ports or {}), *(other.record.host_config.port_bindings or {})]
+    return links.Linked(
+        alias=alias,
+        id=other.id,
+        name=other.record.name,
+        hostname=config.hostname,
+        address=endpoint.ip_address if endpoint is not None else "",
+        env=tuple(config.env or []),
+        ports=tuple(dict.fromkeys(ports)),
+    )
+
+
+def _not_running(name: str, record: ContainerRecord, alias: str) -> Conflict:
+    return Conflict(f"Cannot link to a non running container: /{name} AS /{record.name}/{alias}")
+
+
+def namespace(kit: Kit, mode: str, kind: str) -> str:
+    """A namespace mode in the runtime's form: "", `host`, or a path."""
+    if not mode.startswith("container:"):
+        return mode if mode == "host" else ""
+    other = kit.store.get(mode.removeprefix("container:"))
+    if kind == "net":
+        if not other.running:
+            raise Conflict(
+                f"cannot join network namespace of a non running container: container {other.record.name} is "
+                f"{other.record.status.value}",
+                once=f"cannot join network of a non running container: {other.id}",
+            )
+    elif not other.running:
+        why = f"container {other.id} is not running"
+        raise Conflict(f"failed to join {kind.upper()} namespace: {why}", once=_ONCE[kind].format(other.id))
+    elif kind == "ipc" and other.record.host_config.ipc_mode in ("none", "private"):
+        raise Conflict(
+            f"failed to join IPC namespace: container {other.id}: non-shareable IPC (hint: use IpcMode:shareable "
+            "for the donor container)"
+        )
+    return f"/proc/{other.record.pid}/ns/{kind}"

@@ -1,0 +1,61 @@
+"""Processes and directories of containers without a record. The engine leaves them to an operator."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import InvalidArgument, NotFound
+from base.ids import with_prefix
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.rootfs.rootfs import Rootfs
+from worker.engine.files.sizes import tree_bytes
+
+
+class Found(msgspec.Struct, frozen=True):
+    """An unknown directory, process, or both."""
+
+    id: str
+    path: Path
+    running: bool
+    bytes: int
+    """Size of the container's own files."""
+
+
+class Unknown:
+    """Filled by the restorer."""
+
+    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
+        self._kit = kit
+        self._rootfs = rootfs
+        self.ids: set[str] = set()
+
+    async def list(self) -> Sequence[Found]:
+        """By id."""
+        processes = set(await self._kit.runtime.known()) if self.ids else set()
+        return [await self._look(each, running=each in processes) for each in sorted(self.ids)]
+
+    async def _look(self, container_id: str, *, running: bool) -> Found:
+        written = await self._kit.disk.run(tree_bytes, [self._kit.layout.upper(container_id)])
+        return Found(container_id, self._kit.layout.directory(container_id), running, written)
+
+    def select(self, ids: Collection[str]) -> Sequence[str]:
+        """Full ids for ids or prefixes of ids. Raises NotFound, InvalidArgument (ambiguous)."""
+        chosen = []
+        for given in ids:
+            matches = with_prefix(given, self.ids)
+            if not matches:
+                raise NotFound(f"{given}: nothing unknown has this id")
+            if len(matches) > 1:
+                raise InvalidArgument(f"{given}: {len(matches)} ids begin so")
+            chosen += matches
+        return chosen
+
+    async def remove(self, container_id: str) -> None:
+        """End the process, and remove everything of the container except its volumes."""
+        await self._kit.runtime.delete(container_id)
+        await self._kit.networks.detach(container_id)
+        await self._rootfs.remove(container_id)
+        self.ids.discard(container_id)

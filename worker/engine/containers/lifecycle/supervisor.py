@@ -1,0 +1,173 @@
+"""Runs of containers. Each run is started and watched. Its end is written down, published and cleaned up, and the
+restart policy may start the next run.
+
+The end of a run takes no lock of the container: the holder of the lock (stop, kill) waits for this end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from api.errors import ShoalError
+from base.clock import NS
+from base.supervise import cancel_and_wait
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.lifecycle.execs import Execs
+from worker.engine.containers.lifecycle.restarts import Again, after_exit
+from worker.engine.containers.lifecycle.start import Starter
+from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.rootfs.rootfs import Rootfs
+from worker.engine.containers.states import Status
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import Exit, Process
+
+log = logging.getLogger(__name__)
+
+
+class Runs:
+    """All runs of this engine."""
+
+    def __init__(
+        self, kit: Kit, rootfs: Rootfs, starter: Starter, execs: Execs, began: Callable[[Container], None]
+    ) -> None:
+        """`began` hears of every watched run."""
+        self._kit = kit
+        self._rootfs = rootfs
+        self._starter = starter
+        self._execs = execs
+        self._began = began
+        self.over: Callable[[Container], None] = lambda _container: None
+        """Hears of every ended container, after the cleaning up. Set by the engine."""
+        self.final = False
+        """The host goes down: the next daemon carries out all restarts."""
+
+    async def start(self, container: Container) -> None:
+        """Begin a run. The caller holds the container's lock. Raises as `Starter.start`."""
+        self.watch(container, await self._starter.start(container))
+
+    def watch(self, container: Container, process: Process) -> None:
+        """Wait for the end of `process` in the background."""
+        self._began(container)
+        self._kit.owner.spawn(self._watch(container, process), name=f"watch {container.id[:12]}")
+
+    async def _watch(self, container: Container, process: Process) -> None:
+        ended = await process.wait()
+        if container.process is process:
+            await self.ended(container, ended)
+
+    async def ended(self, container: Container, ended: Exit) -> None:
+        """Carry out all consequences of the end of a run."""
+        kit = self._kit
+        again: Again | None = None
+
+        def written(record: ContainerRecord) -> dict[str, Any]:
+            nonlocal again
+            again = _follows(record, ended.code, ended.at_ns - record.started_ns, record.failures)
+            return {
+                "status": Status.RESTARTING if again else Status.EXITED,
+                "pid": 0,
+                "exit_code": ended.code,
+                "oom_killed": ended.oom,
+                "error": ended.error,
+                "finished_ns": ended.at_ns,
+                # Kept when the policy gives up: a start of the daemon does not try again.
+                "failures": again.failures if again else record.failures,
+            }
+
+        container.settled.clear()
+        try:
+            removed_next = container.going or container.record.host_config.auto_remove
+            await kit.store.change(container, written, fleeting=removed_next)
+            container.process = None
+            if ended.oom:
+                kit.events.publish("container", "oom", container.id, container.attributes())
+            container.run_ended.set()
+            await self.clean(container)
+            # Told last: whoever hears of the end finds ports, networks and volumes free.
+            seconds = max(0, ended.at_ns - container.record.started_ns) // NS
+            told = container.attributes(exitCode=str(ended.code), execDuration=str(seconds))
+            kit.events.publish("container", "die", container.id, told)
+            container.finish(again=again is not None)
+        finally:
+            container.settled.set()
+        if again:
+            if not self.final:
+                self.restart_later(container, again.delay_s)
+        else:
+            self.over(container)
+
+    async def clean(self, container: Container) -> None:
+        """Free the resources of a run. A failing step does not keep the other steps from being taken."""
+        kit = self._kit
+        async with asyncio.TaskGroup() as both:  # the process is dead, and neither needs the other
+            both.create_task(_step("delete", kit.runtime.delete(container.id)))
+            both.create_task(_step("detach network", kit.networks.detach(container.id)))
+        for mount in container.record.mounts:
+            if mount.type == "volume":
+                await _step("unmount volume", kit.volumes.unmount(mount.name, container.id))
+        await _step("unmount root", self._rootfs.unmount(container.id))
+        await _step("forget execs", self._execs.forget_unstarted(container))
+
+    def restart_later(self, container: Container, delay_s: float) -> None:
+        """Start the container again after a while. `call_off` cancels this."""
+        container.restart_task = self._kit.owner.spawn(
+            self._restart(container, delay_s), name=f"restart {container.id[:12]}"
+        )
+
+    async def _restart(self, container: Container, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        async with container.lock:
+            container.restart_task = None
+            if self.final or container.record.status is not Status.RESTARTING:
+                return
+            failures = container.record.failures
+            await self._kit.store.save(container, restart_count=container.record.restart_count + 1)
+            try:
+                await self.start(container)
+            except ShoalError as error:
+                log.warning("restart failed container=%s error=%s", container.id[:12], error.message)
+                await self._not_started(container, failures)
+
+    async def _not_started(self, container: Container, failures: int) -> None:
+        """A failed start counts as a run with an immediate end."""
+        again = _follows(container.record, container.record.exit_code, 0, failures)
+        await self._kit.store.save(
+            container,
+            status=Status.RESTARTING if again else Status.EXITED,
+            finished_ns=self._kit.clock.now_ns(),
+            failures=again.failures if again else failures,
+        )
+        if again:
+            self.restart_later(container, again.delay_s)
+        else:
+            container.finish()
+
+    async def call_off(self, container: Container) -> None:
+        """No restart any more: the container is exited. The caller holds the lock."""
+        task, container.restart_task = container.restart_task, None
+        if task is not None:
+            await cancel_and_wait(task)
+        if container.record.status is Status.RESTARTING:
+            await self._kit.store.save(container, status=Status.EXITED, manually_stopped=True, failures=0)
+            container.finish()
+
+
+def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> Again | None:
+    """The restart policy's answer to the end of a run."""
+    return after_exit(
+        record.host_config.restart_policy,
+        exit_code=exit_code,
+        ran_ns=ran_ns,
+        failures=failures,
+        manually_stopped=record.manually_stopped,
+    )
+
+
+async def _step(what: str, work: Awaitable[None]) -> None:
+    try:
+        await work
+    except (ShoalError, OSError) as error:
+        log.error("cleaning up after a run: step failed step=%s error=%s", what, error)

@@ -1,0 +1,121 @@
+"""POST /containers/{id}/update: new limits and restart policy, at once for a running container. All of it or
+nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from api.errors import Conflict
+from api.types.container import HostConfig, UpdateBody, WarningsAnswer
+from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok
+from worker.engine.containers.config.restartpolicy import check_policy
+from worker.engine.containers.deps import Kit
+from worker.engine.containers.lifecycle.oci import resources
+from worker.engine.containers.states import Status
+from worker.engine.runtime.cgroups import CGROUPS, find_groups
+from worker.engine.runtime.host import memory_nodes
+from worker.engine.runtime.spec import oci_resources, warnings
+
+_FIELDS = (
+    "blkio_weight",
+    "cpu_shares",
+    "cpu_period",
+    "cpu_quota",
+    "cpuset_cpus",
+    "cpuset_mems",
+    "memory",
+    "memory_swap",
+    "memory_reservation",
+    "memory_swappiness",
+    "pids_limit",
+    "nano_cpus",
+    "cpu_realtime_period",
+    "cpu_realtime_runtime",
+)
+
+
+class Updater:
+    def __init__(self, kit: Kit) -> None:
+        self._kit = kit
+
+    async def update(self, ref: str, body: UpdateBody) -> WarningsAnswer:
+        """0, "" or an absent field change nothing. In `PidsLimit`, 0 removes the limit.
+
+        Raises InvalidArgument; Conflict for settings that exclude each other, and during the removal of the container.
+        """
+        # What can't be for any container is told before one that is not there, and before what does not fit. dockerd
+        # leaves weights to the kernel, so they are checked with the container's other limits.
+        if body.restart_policy is not None and body.restart_policy.name:
+            check_policy(body.restart_policy)
+        swap = body.memory_swap if body.memory else 0
+        alone = msgspec.structs.replace(body, memory_swap=swap, cpu_shares=0, blkio_weight=0)
+        resources_ok(alone, os.sched_getaffinity(0), [], memory_nodes())
+        container = self._kit.store.get(ref)
+        found: list[str] = []
+        async with container.lock:
+            if container.record.status in (Status.REMOVING, Status.DEAD):
+                raise Conflict(f"Container {container.id} is marked for removal and cannot be updated")
+            before = container.record.host_config
+            try:
+                after = merge(before, body)
+            except Conflict as error:
+                raise Conflict(f"Cannot update container {container.id}: {error.message}") from None
+            check_realtime(body, supported=self._kit.host.realtime)
+            # A reservation above the limit can't be asked for in one request, but the kernel takes it.
+            together = body.memory and body.memory_reservation
+            checked = after if together else msgspec.structs.replace(after, memory_reservation=0)
+            resources_ok(checked, os.sched_getaffinity(0), [], memory_nodes())
+            if body.kernel_memory:
+                found.append(NO_KERNEL_MEMORY)
+            # Only the changed limits cause warnings: users heard of the others when they were set.
+            found += warnings(resources(merge(HostConfig(), body)), self._kit.host)
+            try:
+                if container.running and _limits(after) != _limits(before):
+                    await self._kit.runtime.update(container.id, oci_resources(resources(after), self._kit.host))
+                    await self._kit.disk.run(_lift_limits, container.record.pid, before, after)
+                await self._kit.store.save(container, host_config=after)
+            finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
+                self._kit.events.publish("container", "update", container.id, container.attributes())
+        return WarningsAnswer(warnings=found)
+
+
+def merge(host: HostConfig, body: UpdateBody) -> HostConfig:
+    """The host configuration with the fields of the body. The caller has checked the restart policy. Raises
+    Conflict."""
+    changes: dict[str, Any] = {name: getattr(body, name) for name in _FIELDS if getattr(body, name)}
+    if body.pids_limit is not None:
+        changes["pids_limit"] = body.pids_limit
+    for name, value in (("CPU Period", "cpu_period"), ("CPU Quota", "cpu_quota")):
+        if body.nano_cpus and getattr(host, value) > 0:
+            raise Conflict(f"Conflicting options: Nano CPUs cannot be updated as {name} has already been set")
+        if getattr(body, value) > 0 and host.nano_cpus:
+            raise Conflict(f"Conflicting options: {name} cannot be updated as NanoCPUs has already been set")
+    if body.memory and host.memory_swap > 0 and not body.memory_swap and body.memory > host.memory_swap:
+        raise Conflict(
+            "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time"
+        )
+    if body.restart_policy is not None and body.restart_policy.name:
+        if host.auto_remove and body.restart_policy.name != "no":
+            raise Conflict("Restart policy cannot be updated because AutoRemove is enabled for the container")
+        changes["restart_policy"] = body.restart_policy
+    return msgspec.structs.replace(host, **changes)
+
+
+def _lift_limits(pid: int, before: HostConfig, after: HostConfig) -> None:
+    """Remove limits directly: crun can't. Blocking."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the container has ended
+        groups = find_groups(Path(f"/proc/{pid}/cgroup").read_text(), CGROUPS)
+        if (before.pids_limit or 0) > 0 >= (after.pids_limit or 0):
+            (groups.directory("pids") / "pids.max").write_text("max")
+        if before.cpu_quota > 0 > after.cpu_quota:
+            name, unlimited = ("cpu.cfs_quota_us", "-1") if groups.version == 1 else ("cpu.max", "max")
+            (groups.directory("cpu") / name).write_text(unlimited)
+
+
+def _limits(host: HostConfig) -> list[Any]:
+    return [getattr(host, name) for name in _FIELDS]

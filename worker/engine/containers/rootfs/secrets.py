@@ -1,0 +1,104 @@
+"""Secrets and configs of a swarm, put into a container without touching a disk.
+
+The files are laid out in a ramfs, which the kernel never swaps out, while the runtime makes the container. From then on
+the container's own mounts hold the files: they outlive the daemon, and go with the container's last process. The
+container's root has empty files in their places, so a commit, an export or a copy takes no secret along.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from api.errors import Conflict
+from base import faultpoint
+from base.offload import Pool
+from base.supervise import to_its_end
+from worker.engine.containers.deps import Layout
+from worker.engine.containers.model import ContainerRecord
+from worker.engine.idmap import IdMap
+from worker.engine.remap import Remap
+from worker.engine.runtime.spec import Mount
+from worker.engine.syscalls import mounts
+
+DIRECTORY_MODE = 0o700
+
+
+@dataclass(frozen=True)
+class HandedFile:
+    target: str
+    """Path in the container."""
+    data: bytes = field(repr=False)
+    uid: int = 0
+    gid: int = 0
+    mode: int = 0o444
+
+
+Source = Callable[[str], Awaitable[Sequence[HandedFile]]]
+"""The files of a container, by its id. Raises an error kind if the files can't be had."""
+
+
+async def nobody(container_id: str) -> Sequence[HandedFile]:
+    """The source of an engine without a swarm."""
+    raise Conflict(f"container {container_id} can't start: its secrets and configs came from a swarm that is gone")
+
+
+class Handing:
+    """One per engine."""
+
+    def __init__(self, layout: Layout, disk: Pool, remap_of: Callable[[ContainerRecord], Remap]) -> None:
+        self._layout = layout
+        self._disk = disk
+        self._remap_of = remap_of
+        self.source: Source = nobody
+
+    @contextlib.asynccontextmanager
+    async def laid_out(self, record: ContainerRecord) -> AsyncIterator[list[Mount]]:
+        """The files of a container as mounts, for the length of a block."""
+        if not record.handed:
+            yield []
+            return
+        files, place = await self.source(record.id), self._layout.handed / record.id
+        try:
+            yield await to_its_end(self._disk.run(_lay_out, place, files, self._remap_of(record).ids))
+        finally:
+            await to_its_end(self._disk.run(take_away, place))
+
+    async def sweep(self) -> None:
+        """Take away the leftovers of a crash."""
+        await self._disk.run(_sweep, self._layout.handed)
+
+
+def _lay_out(place: Path, files: Sequence[HandedFile], ids: IdMap) -> list[Mount]:
+    take_away(place)
+    place.mkdir(mode=DIRECTORY_MODE, parents=True)
+    mounts.mount("ramfs", place, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
+    found = []
+    for number, file in enumerate(files):
+        path = place / str(number)
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with os.fdopen(fd, "wb") as opened:
+            opened.write(file.data)
+            os.fchown(fd, *ids.outside(file.uid, file.gid))
+            os.fchmod(fd, file.mode)
+        found.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
+    mounts.mount("ramfs", place, None, mounts.MS_REMOUNT | mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV)
+    faultpoint.reach("files.handed")
+    return found
+
+
+def take_away(place: Path) -> None:
+    """Idempotent. Containers keep their bound files."""
+    while mounts.umount(place):
+        pass
+    with contextlib.suppress(FileNotFoundError):
+        place.rmdir()
+
+
+def _sweep(directory: Path) -> None:
+    with contextlib.suppress(FileNotFoundError):
+        for name in os.listdir(directory):
+            take_away(directory / name)

@@ -1,0 +1,107 @@
+"""Keeps the second copies of records (`mirror.py`) up to date: after each write, and once after each start.
+
+Nobody waits for the files, and changes in quick succession are filed together. A failed write is tried again with the
+next change.
+"""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+from collections.abc import Collection, Iterable
+
+import msgspec
+
+from worker.engine.database import file as database
+from worker.engine.database.file import Change
+from worker.engine.database.mirror import Copies, Mark
+
+log = logging.getLogger(__name__)
+
+FILED_AT_ONCE = 100
+"""Files looked at in one go, which takes a millisecond or two."""
+
+
+class Filing:
+    """For a single database. Blocking, and only for the thread of the database's writer."""
+
+    def __init__(self, copies: Copies) -> None:
+        self._copies = copies
+        self._filed: set[tuple[str, str]] = set()
+        """Table and key of each lasting record with a file."""
+        self._due: dict[tuple[str, str], bytes | None] = {}
+        """Changed records without an up-to-date file."""
+        self._tables: set[str] = set()
+        """Tables whose files were all looked at since the start."""
+        self._complete = False
+        """All tables were."""
+        self._failing = False
+        self._mark_fails = False
+
+    def written(self, changes: Iterable[Change], *, fleeting: bool) -> None:
+        """The database has these changes; `flush` writes their files."""
+        for table, key, value in changes:
+            place = self._copies.place(table)
+            if place is not None and (place.fleeting or not fleeting):
+                self._due[table, key] = value
+
+    def flush(self, sequence: int) -> None:
+        """Write all due files. `sequence`: of the database."""
+        due, self._due = self._due, {}
+        for (table, key), value in due.items():
+            self._file(table, key, value)
+        if due and self._complete:
+            self._mark(sequence)
+        self._failing = bool(self._due)
+
+    def _file(self, table: str, key: str, value: bytes | None) -> None:
+        try:
+            if value is None:
+                self._copies.drop(table, key)
+            else:
+                self._copies.put(table, key, value)
+        except OSError as error:
+            if not (self._due or self._failing):
+                log.warning("second copy of a record is late table=%s key=%r reason=%s", table, key, error)
+            self._due[table, key] = value
+        self._count(table, key, there=value is not None)
+
+    def _count(self, table: str, key: str, *, there: bool) -> None:
+        if self._copies.lasting(table):
+            (self._filed.add if there else self._filed.discard)((table, key))
+
+    def _mark(self, sequence: int) -> None:
+        try:
+            mark = Mark(sequence=sequence, count=len(self._filed), complete=not self._due)
+            self._copies.sheet("mark").write(msgspec.json.encode(mark))
+            self._mark_fails = False
+        except OSError as error:
+            if not self._mark_fails:
+                log.warning("the mark of the second copies is late reason=%s", error)
+            self._mark_fails = True
+
+    def look(self, db: sqlite3.Connection, table: str, after: str, damaged: Collection[str]) -> str:
+        """Write missing and outdated files for the next records after a key. A crash, a power failure or an earlier
+        release leaves such files. Files of `damaged` records stay: they may be the only copy left.
+
+        Returns the last key of this step; an empty string at the end of the table.
+        """
+        rows = database.some(db, table, after, FILED_AT_ONCE)
+        for key, value in rows:
+            if key not in damaged and not self._copies.same(table, key, value):
+                self._file(table, key, value)
+            self._count(table, key, there=True)
+        if rows:
+            return rows[-1][0]
+        self._done(db, table)
+        return ""
+
+    def _done(self, db: sqlite3.Connection, table: str) -> None:
+        try:
+            self._copies.tidy(table, database.keys(db, table))
+        except OSError as error:
+            log.warning("second copies of removed records stay table=%s reason=%s", table, error)
+        self._tables.add(table)
+        self._complete = database.tables(db) <= self._tables
+        if self._complete:
+            self._mark(database.sequence(db))

@@ -1,0 +1,38 @@
+"""Which image a name stands for on a platform that the client asks for. Pure."""
+
+from __future__ import annotations
+
+from api.errors import InvalidArgument, NotFound
+from worker.engine.images import reference as references
+from worker.engine.images.model import Index, platform_of
+from worker.engine.images.platforms import parse_platform, suited
+
+
+def name_with_platforms(index: Index, text: str) -> str | None:
+    """The key of a name that stands for several platforms; None for any other text."""
+    try:
+        name = str(references.parse(text).tagged())
+    except InvalidArgument:
+        return None
+    return name if name in index.platforms else None
+
+
+def image_for(index: Index, text: str, platform: str) -> str:
+    """The id of the image for this platform. Raises NotFound."""
+    wanted, name = parse_platform(platform), name_with_platforms(index, text)
+    if name is not None:
+        images = index.platforms[name]
+        own = ", ".join(images)
+        best = suited({each: image for each, image in images.items() if wanted.takes(parse_platform(each))}, wanted)
+        if best is not None:
+            return best
+    else:
+        image = index.get(text)
+        here = platform_of(index.configs[image])
+        own = "/".join(here[:2])
+        if here[:2] == wanted[:2]:  # a variant is not looked at, as with dockerd
+            return image
+    raise NotFound(
+        f"image with reference {text} was found but its platform ({own}) does not match the specified platform "
+        f"({platform})"
+    )

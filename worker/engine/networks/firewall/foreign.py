@@ -1,0 +1,142 @@
+"""Keeps a way through other programs' firewalls open, in nftables and in the older iptables. `passage` says how."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+
+from api.errors import Internal
+from base.offload import Pool
+from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.firewall.foreignrules import Chain, Place, Step
+from worker.engine.networks.kernel.nft import Nft
+from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
+from worker.engine.networks.model import NetworkRecord
+
+log = logging.getLogger(__name__)
+
+_ROUTES, _ROUTES6 = Path("/proc/thread-self/net/route"), Path("/proc/thread-self/net/ipv6_route")
+
+
+class Firewalls:
+    """One per daemon."""
+
+    def __init__(self, own: str, nft: Nft, pool: Pool) -> None:
+        """`own`: the name of our chain in theirs."""
+        self._own = own
+        self._nft = nft
+        self._pool = pool
+        self._states: Mapping[Place, bytes] = {}
+        """Of the older iptables, when we last looked."""
+        self._failures: dict[str, str] = {}
+        self.deciding: frozenset[str] = frozenset()
+        """Families in which a firewall of others decides on all forwarded packets. Firewalld (`inet`) is in no family
+        of ours, and rightly so: within a zone, it lets all packets pass."""
+
+    async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
+        """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
+        deciding = {
+            place.family
+            for place in foreignrules.PLACES
+            if await self._tried(f"nft {place.address}", self._by_nft, place, networks)
+        }
+        for place in await self._pool.run(_older):
+            if await self._tried(f"iptables-legacy {place.address}", self._by_iptables, place, networks):
+                deciding.add(place.family)
+        self._states = await self._pool.run(_states)
+        self.deciding = frozenset(deciding)
+
+    async def _tried(
+        self,
+        name: str,
+        work: Callable[[Place, Sequence[NetworkRecord]], Awaitable[bool]],
+        place: Place,
+        networks: Sequence[NetworkRecord],
+    ) -> bool:
+        """Returns whether this firewall decides on all packets that are forwarded."""
+        failure, decides = "", False
+        try:
+            decides = await work(place, networks)
+        except Internal as error:
+            failure = error.message
+        if failure and failure != self._failures.get(name):
+            log.warning("no way through another program's firewall firewall='%s' error=%s", name, failure)
+        self._failures[name] = failure
+        return decides
+
+    def moved(self) -> bool:
+        """Whether the older iptables have changed since the last call. Blocks the event loop, but for less time than a
+        thread takes to start."""
+        return _states() != self._states
+
+    async def _by_nft(self, place: Place, networks: Sequence[NetworkRecord]) -> bool:
+        theirs = await self._chain(place, place.chain)
+        if theirs is None:
+            return False
+        others = {name: await self._chain(place, name) for name in (self._own, *theirs.calls())}
+        known = {name: each for name, each in others.items() if each}
+        step = await self._decide(place, networks, theirs, known)
+        if step is not None:
+            await self._nft.run(foreignrules.as_nft(place, step))
+        return foreignrules.decides(theirs, _refusing(known))
+
+    async def _chain(self, place: Place, name: str) -> Chain | None:
+        try:
+            return foreignrules.read(await self._nft.run(f"list chain {place.address} {name}", json=True))
+        except Internal:
+            return None  # this host has no such chain
+
+    async def _by_iptables(self, place: Place, networks: Sequence[NetworkRecord]) -> bool:
+        listing = await self._pool.run(legacy.listed, place)
+        theirs = legacy.read(listing, place.chain)
+        others = {name: legacy.read(listing, name) for name in (self._own, *theirs.calls())}
+        step = await self._decide(place, networks, theirs, others)
+        if step is not None:
+            await self._pool.run(legacy.perform, place, step)
+        return foreignrules.decides(theirs, _refusing(others))
+
+    async def _decide(
+        self, place: Place, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
+    ) -> Step | None:
+        apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
+        rules = foreignrules.wanted(place, networks, apart)
+        now = others.get(self._own, Chain(False, ()))
+        step = foreignrules.decide(place, theirs, _refusing(others), self._own, now, rules)
+        if step is not None:
+            log.info("our chain in another program's firewall is put right chain='%s %s'", place.address, self._own)
+        return step
+
+
+def _refusing(others: Mapping[str, Chain]) -> list[str]:
+    return [name for name, chain in others.items() if chain.refuses_all() and not name.startswith(foreignrules.OWN)]
+
+
+def _older() -> list[Place]:
+    return [place for place in foreignrules.PLACES if legacy.present(place)]
+
+
+def _states() -> dict[Place, bytes]:
+    try:
+        return {place: legacy.state(place) for place in _older()}
+    except OSError as error:
+        log.debug("a firewall can't be watched error=%s", error)
+        return {}
+
+
+def _bridges_apart(ours: set[str]) -> list[str]:
+    return foreignrules.apart(_links(), ours, _ways_out())
+
+
+def outward_bridges() -> list[str]:
+    """See `passage.outward`. Blocking."""
+    return foreignrules.outward(_links(), _ways_out())
+
+
+def _links() -> list[LinkSeen]:
+    with RouteSocket() as route:
+        return route.all_links()
+
+
+def _ways_out() -> set[str]:
+    return foreignrules.ways_out(*(path.read_text() if path.exists() else "" for path in (_ROUTES, _ROUTES6)))

@@ -1,0 +1,215 @@
+"""Lets packets of our containers pass other programs' firewalls. Pure: from listings to commands.
+
+A forwarded packet must pass the rules of every program, and dockerd, ufw and firewalld reject unknown packets. So their
+chain calls a chain of our own just before the point where it rejects everything. Their earlier rules for certain
+packets apply to our containers too. Our chain accepts packets from and to our bridges, and our own table decides which
+of them may pass.
+
+Nothing else is opened: between our bridges and another program's containers, only packets pass that the other program
+accepts itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
+
+import msgspec
+
+from worker.engine.networks.firewall import quote
+from worker.engine.networks.kernel.rtnl import LinkSeen
+from worker.engine.networks.model import NetworkRecord
+
+
+class Place(msgspec.Struct, frozen=True):
+    """A chain of another program that sees every forwarded packet."""
+
+    family: str
+    table: str
+    chain: str
+    first: bool = False
+    """Our rules come before all others, because this chain also rejects packets in rules about links."""
+
+    @property
+    def address(self) -> str:
+        """The table's address in commands."""
+        return f"{self.family} {self.table}"
+
+
+PLACES = (
+    Place("ip", "filter", "FORWARD"),
+    Place("ip6", "filter", "FORWARD"),
+    Place("inet", "firewalld", "filter_FORWARD", first=True),
+)
+"""Of iptables, where dockerd and ufw write, too; and of firewalld."""
+
+OWN = "SHOAL-"
+"""Prefix of our chains' names. Each daemon has its own chain."""
+
+REFUSALS = ("drop", "reject")
+
+
+class Chain(msgspec.Struct, frozen=True):
+    """A chain as listed."""
+
+    refuses: bool
+    """The policy rejects packets."""
+    rules: tuple[tuple[str, int], ...]
+    """(text, handle); see `_statement`."""
+
+    def calls(self) -> list[str]:
+        """Chains that every packet goes through."""
+        return [called for text, _ in self.rules if (called := _called(text))]
+
+    def refuses_all(self) -> bool:
+        """Whether the chain rejects every packet."""
+        return self.refuses or any(text in REFUSALS for text, _ in self.rules)
+
+
+def read(listing: str) -> Chain:
+    """Parse the JSON output of `list chain`."""
+    refuses, rules = False, []
+    for each in msgspec.json.decode(listing)["nftables"]:
+        if "chain" in each:
+            refuses = each["chain"].get("policy") == "drop"
+        elif "rule" in each:
+            texts = [_statement(name, value) for part in each["rule"]["expr"] for name, value in part.items()]
+            rules.append((" ".join(filter(None, texts)), each["rule"]["handle"]))
+    return Chain(refuses, tuple(rules))
+
+
+def _statement(name: str, value: Any) -> str:
+    """A statement of a rule as text. Any unknown statement counts as a condition."""
+    match name, value:
+        case (("counter" | "log"), _):
+            return ""
+        case (("accept" | "drop" | "return" | "reject"), _):
+            return name
+        case (("jump" | "goto"), {"target": target}):
+            return f"{name} {target}"
+        case "xt", {"type": "target", "name": "REJECT"}:
+            return "reject"
+        case "match", {"op": "==", "left": {"meta": {"key": ("iifname" | "oifname") as key}}, "right": str(link)}:
+            return f'{key} "{link}"'
+        case "match", {"op": "==", "left": {"meta": {"key": "nfproto"}}, "right": family}:
+            return f"meta nfproto {family}"
+    return "?"
+
+
+def apart(links: Iterable[LinkSeen], ours: Collection[str], ways_out: Collection[str]) -> list[str]:
+    """Bridges with only other programs' containers and virtual machines.
+
+    Args:
+        ours: names of our own bridges.
+        ways_out: links with a gateway, by which the host reaches other networks.
+    """
+    links = list(links)
+    outside = {*outward(links, ways_out), *ours}
+    return sorted(link.name for link in links if link.kind == "bridge" and link.name not in outside)
+
+
+def outward(links: Iterable[LinkSeen], ways_out: Collection[str]) -> list[str]:
+    """Bridges by which this host reaches its neighbours."""
+    links = list(links)
+    above = {link.master for link in links if link.master and link.kind not in ("veth", "tun", "dummy")}
+    return sorted(
+        link.name for link in links if link.kind == "bridge" and (link.index in above or link.name in ways_out)
+    )
+
+
+def ways_out(routes: str, routes6: str) -> set[str]:
+    """Links with a gateway, from /proc/net/route and /proc/net/ipv6_route."""
+    four = (line.split() for line in routes.splitlines()[1:])
+    six = (line.split() for line in routes6.splitlines())
+    found = {fields[0] for fields in four if len(fields) > 2 and fields[2].strip("0")}
+    return found | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
+
+
+def wanted(place: Place, bridges: Iterable[NetworkRecord], others: Iterable[str]) -> list[str]:
+    """The rules of our chain in the form of a listing. `others`: see `apart`."""
+    known = [record for record in bridges if record.ipv6 or place.family != "ip6"]
+    if not known:
+        return []
+
+    def rule(side: str, record: NetworkRecord) -> str:
+        only4 = "meta nfproto ipv4 " if place.family == "inet" and not record.ipv6 else ""
+        return f"{only4}{side} {quote.link(record.bridge)} accept"
+
+    return [
+        *(rule("oifname", record) for record in known),
+        *(f"oifname {quote.link(name)} return" for name in others),
+        *(rule("iifname", record) for record in known),
+    ]
+
+
+class Step(msgspec.Struct, frozen=True):
+    """Changes in a place, after which our packets pass."""
+
+    own: str
+    """The name of our chain."""
+    rules: tuple[str, ...]
+    """New content of our chain. Empty: the chain is removed."""
+    calls: tuple[int, ...]
+    """Existing rules that call our chain, to be removed."""
+    before: int | None = None
+    """The rule before which the new call is inserted. None: the call comes last."""
+
+
+def decide(
+    place: Place, theirs: Chain, refusing: Collection[str], own: str, now: Chain, rules: Sequence[str]
+) -> Step | None:
+    """The changes that a place needs; None if nothing has to change.
+
+    Args:
+        theirs: the place's chain.
+        refusing: chains that `theirs` sends every packet to and that reject every packet.
+        own, now: name and present content of our chain.
+        rules: wanted content of our chain.
+    """
+    mine = tuple(handle for text, handle in theirs.rules if _called(text) == own)
+    limit = _limit(place, theirs, refusing)
+    if not rules or not (place.first or theirs.refuses or limit is not None):
+        return Step(own, (), mine) if mine or now.rules else None
+    order = [handle for _, handle in theirs.rules]
+    in_time = len(mine) == 1 and (limit is None or order.index(mine[0]) < order.index(limit))
+    if in_time and [text for text, _ in now.rules] == list(rules):
+        return None
+    return Step(own, tuple(rules), mine, limit)
+
+
+def as_nft(place: Place, step: Step) -> str:
+    """The commands of a step."""
+    chain, call = f"chain {place.address} {step.own}", f"rule {place.address} {place.chain}"
+    uncalled = [f"delete {call} handle {handle}" for handle in step.calls]
+    if not step.rules:
+        return "\n".join((*uncalled, f"add {chain}", f"flush {chain}", f"delete {chain}"))
+    where = f"add {call}" if step.before is None else f"insert {call} handle {step.before}"
+    rules = (f"add rule {place.address} {step.own} {text}" for text in step.rules)
+    return "\n".join((f"add {chain}", f"flush {chain}", *rules, *uncalled, f"{where} jump {step.own}"))
+
+
+def decides(theirs: Chain, refusing: Collection[str]) -> bool:
+    """Whether only packets pass that a rule of `theirs` lets pass. `refusing`: see `decide`."""
+    for text, _ in theirs.rules:
+        if text == "accept":
+            return False
+        if text in REFUSALS or _called(text) in refusing:
+            return True
+    return theirs.refuses
+
+
+def _limit(place: Place, theirs: Chain, refusing: Collection[str]) -> int | None:
+    """The rule before which our call must come; None if only the policy rejects packets."""
+    for text, handle in theirs.rules:
+        called = _called(text)
+        if place.first and not called.startswith(OWN):
+            return handle
+        if text in REFUSALS or called in refusing:
+            return handle
+    return None
+
+
+def _called(text: str) -> str:
+    """The chain that a rule without conditions jumps to; empty for any other rule."""
+    verb, _, chain = text.partition(" ")
+    return chain if verb in ("jump", "goto") else ""

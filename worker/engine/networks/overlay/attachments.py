@@ -1,0 +1,270 @@
+"""Places on the swarm's networks for containers that are no tasks. The managers assign these places.
+
+A place is requested before the container's sandbox is planned, and returned when no sandbox uses the place any more.
+Places to return are found by comparing the managers' state with the sandboxes of this host, so a crash loses none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from api.types.dispatch import AttachRequest, AttachResponse
+from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
+from api.types.swarm import NetworkSpec
+from api.wire.ipam import parse_address6
+from base.ids import short_id
+from base.supervise import TaskOwner
+from worker.engine.interfaces import NetworkRequest
+from worker.engine.networks import model
+from worker.engine.networks.model import BRIDGE, EndpointRecord, NetworkRecord, SandboxRecord
+from worker.engine.networks.overlay.state import OverlayState
+from worker.engine.networks.sandbox.plan import kind_of
+from worker.engine.networks.store import Catalog
+
+log = logging.getLogger(__name__)
+
+TOLD_S = 20.0
+"""Time until a new place must be part of the managers' state."""
+RETRY_S = 5.0
+"""Pause after a failed attempt to return places."""
+
+
+class Managers(Protocol):
+    """The way to the swarm's leader."""
+
+    @property
+    def in_swarm(self) -> bool: ...
+
+    async def attach(self, request: AttachRequest) -> AttachResponse: ...
+
+    async def detach(self, ids: Sequence[str]) -> None: ...
+
+
+class Maker(Protocol):
+    """Makes networks of the swarm that are the node's own."""
+
+    async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None: ...
+
+    async def unmake(self, network_id: str) -> None: ...
+
+
+class Guests:
+    """One per daemon."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        state: OverlayState,
+        sandboxes: Callable[[], Collection[SandboxRecord]],
+        maker: Maker,
+    ) -> None:
+        self.managers: Managers | None = None
+        """Set by the daemon's swarm part. Without managers, only networks of this host exist."""
+        self._catalog = catalog
+        self._state = state
+        self._sandboxes = sandboxes
+        self._maker = maker
+        self._made: set[str] = set()
+        """The ids of networks that this node made for such containers."""
+        self._told = asyncio.Event()
+        self._turn = asyncio.Lock()
+        """Keeps a container from using a place that is just being returned."""
+        self._coming: set[str] = set()
+        """Containers that will have a sandbox soon."""
+        self._returned: set[str] = set()
+        """Given back; the managers have not yet told so."""
+        self._owner = TaskOwner("guests")
+        self._returning: asyncio.Task[None] | None = None
+
+    async def close(self) -> None:
+        await self._owner.close()
+
+    @property
+    def in_swarm(self) -> bool:
+        return self.managers is not None and self.managers.in_swarm
+
+    # --- places -----------------------------------------------------------------------------------------------
+
+    def known(self, request: NetworkRequest) -> NetworkRequest:
+        """The request without networks that only the managers may know, for checks before a start."""
+        if not self.in_swarm:
+            return request
+        unknown = {ref for ref in _refs(request) if self._here(ref) is None}
+        endpoints = {ref: wish for ref, wish in request.endpoints.items() if ref not in unknown}
+        return replace(request, mode="" if request.mode in unknown else request.mode, endpoints=endpoints)
+
+    async def place(self, request: NetworkRequest) -> NetworkRequest:
+        """The request with the addresses that the managers assign. Raises the managers' errors, and Unavailable without
+        an answer.
+
+        `done` must follow, even if the container does not start.
+        """
+        endpoints, mode = dict(request.endpoints), request.mode
+        for ref in _refs(request):
+            wish = endpoints.get(ref) or EndpointSettings()
+            if not self._is_for_managers(ref, wish, request):
+                continue
+            self._coming.add(request.container_id)
+            place = await self._ask(ref, request.container_id, request.container_name, wish, request.hostname)
+            endpoints.pop(ref, None)
+            endpoints[place.network_name] = _at(wish, place)
+            mode = place.network_name if mode == ref else mode
+        return replace(request, mode=mode, endpoints=endpoints)
+
+    async def place_one(self, ref: str, record: SandboxRecord, wish: EndpointSettings) -> EndpointSettings:
+        """Like `place`, for one network that a running container joins."""
+        here = self._here(ref)
+        if self.managers is None or not self.managers.in_swarm or (here is not None and not here.is_overlay):
+            return wish
+        self._coming.add(record.container_id)
+        place = await self._ask(ref, record.container_id, record.container_name, wish, record.hostname)
+        return _at(wish, place)
+
+    def renamed(self, record: SandboxRecord) -> None:
+        """Tell the managers a running container's new name, so that other hosts find the container by this name."""
+        mine = self._guests_of(record.container_id)
+        for made in record.endpoints:
+            if made.overlay and any(self._state.services[key].network_id == made.network_id for key in mine):
+                self._owner.spawn(self._tell_name(record, made), name="name")
+
+    async def _tell_name(self, record: SandboxRecord, made: EndpointRecord) -> None:
+        address = EndpointIPAMConfig(ipv4_address=made.address)
+        wish = EndpointSettings(aliases=list(made.aliases), ipam_config=address)
+        try:
+            await self._ask(made.network_id, record.container_id, record.container_name, wish, record.hostname)
+        except ShoalError as error:
+            log.warning("the swarm knows a container by its old name container=%s error=%s", record.container_id, error)
+
+    def done(self, container_id: str) -> None:
+        """The container's sandbox exists now, or the start has failed."""
+        self._coming.discard(container_id)
+        self.tidy()
+
+    def _is_for_managers(self, ref: str, wish: EndpointSettings, request: NetworkRequest) -> bool:
+        """Whether the container needs a place on this network: true for networks of the swarm, unless the container is
+        a task, which has a place already."""
+        if self.managers is None or not self.managers.in_swarm or request.container_id == model.GATE:
+            return False
+        record = self._here(ref)
+        if record is None or not record.is_overlay:
+            return record is None
+        address = wish.ipam_config.ipv4_address if wish.ipam_config is not None else ""
+        held = self._state.assigned(record.id, request.container_name.lstrip("/"), address)
+        return held is None or f"{record.id}/{held.id}" in self._guests_of(request.container_id)
+
+    def _here(self, ref: str) -> NetworkRecord | None:
+        try:
+            return self._catalog.resolve(ref)
+        except (NotFound, InvalidArgument):
+            return None
+
+    async def _ask(
+        self, ref: str, container_id: str, name: str, wish: EndpointSettings, hostname: str
+    ) -> AttachResponse:
+        assert self.managers is not None
+        chosen = () if hostname == short_id(container_id) else (hostname,)
+        ipam = wish.ipam_config
+        request = AttachRequest(
+            network=ref,
+            container_id=container_id,
+            name=name.lstrip("/"),
+            aliases=list(dict.fromkeys(alias for alias in (*(wish.aliases or ()), *chosen) if alias)),
+            address=ipam.ipv4_address if ipam is not None else "",
+        )
+        async with self._turn:
+            place = await self.managers.attach(request)
+        if place.made is not None:
+            await self._maker.make_for_swarm(place.network_id, place.made)
+            self._made.add(place.network_id)
+            return place
+        try:
+            async with asyncio.timeout(TOLD_S):
+                while self._state.assigned(place.network_id, request.name, place.address) is None:
+                    await self._told.wait()
+        except TimeoutError:
+            raise Unavailable(f"network {place.network_name} did not come to this node in time") from None
+        if ipam is not None and ipam.ipv6_address:
+            self._check6(place, request.name, ipam.ipv6_address)
+        return place
+
+    def _check6(self, place: AttachResponse, name: str, wished: str) -> None:
+        """Raises InvalidArgument, with the reason, if the assigned IPv6 address is not the requested address."""
+        held = self._state.assigned(place.network_id, name, place.address)
+        given = held.address6 if held is not None else ""
+        if str(parse_address6("IPv6Address", wished)) != given:
+            why = f"the one that goes with {place.address} is {given}" if given else "the network has no IPv6"
+            raise InvalidArgument(f"invalid IPv6Address {wished} on network {place.network_name}: {why}")
+
+    # --- the managers' state ----------------------------------------------------------------------------------
+
+    def told(self) -> None:
+        """The managers have said something new."""
+        event, self._told = self._told, asyncio.Event()
+        event.set()
+        self._returned &= {service.id for service in self._state.services.values()}
+        self.tidy()
+
+    def tidy(self) -> None:
+        """Return all unused places, and remove unused networks, in the background."""
+        if self._made and not self._coming and (idle := self._made - self._used()):
+            self._made -= idle
+            self._owner.spawn(self._unmake(idle), name="networks")
+        if self._surplus() and (self._returning is None or self._returning.done()):
+            self._returning = self._owner.spawn(self._give_back(), name="places")
+
+    def _used(self) -> set[str]:
+        return {made.network_id for box in self._sandboxes() for made in box.endpoints}
+
+    async def _unmake(self, network_ids: Iterable[str]) -> None:
+        for network_id in network_ids:
+            await self._maker.unmake(network_id)
+
+    async def _give_back(self) -> None:
+        while surplus := self._surplus():
+            try:
+                async with self._turn:
+                    if self.managers is not None and (surplus := self._surplus()):
+                        await self.managers.detach(surplus)
+                        self._returned |= set(surplus)
+            except ShoalError as error:
+                log.info("places on networks are not given back yet reason=%s", error)
+                await asyncio.sleep(RETRY_S)
+
+    def _surplus(self) -> list[str]:
+        held = {(made.network_id, box.container_id) for box in self._sandboxes() for made in box.endpoints}
+        return [
+            service.id
+            for service in self._state.services.values()
+            for task in service.tasks
+            if service.guest
+            and service.id not in self._returned
+            and task.node == self._state.networks[service.network_id].local
+            and (service.network_id, task.container_id) not in held
+            and task.container_id not in self._coming
+        ]
+
+    def _guests_of(self, container_id: str) -> list[str]:
+        """Keys of the container's places."""
+        services = self._state.services.items()
+        return [key for key, one in services if one.guest and one.tasks[0].container_id == container_id]
+
+
+def _refs(request: NetworkRequest) -> Iterable[str]:
+    """The networks in the request, each once."""
+    if kind_of(request.mode) != BRIDGE:
+        return ()
+    return dict.fromkeys(ref for ref in (request.mode, *request.endpoints) if ref not in ("", "default", BRIDGE))
+
+
+def _at(wish: EndpointSettings, place: AttachResponse) -> EndpointSettings:
+    """The wish with the managers' address, if they gave any."""
+    if place.made is not None:
+        return wish
+    return msgspec.structs.replace(wish, ipam_config=EndpointIPAMConfig(ipv4_address=place.address))

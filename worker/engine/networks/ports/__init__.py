@@ -1,0 +1,1 @@
+"""Published ports on this host: allocation, mapping and the userland proxy."""

@@ -1,0 +1,101 @@
+"""The ports of the host that lead to a container. Ports are published while a network of the container allows
+publishing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from api.errors import NotSupported
+from worker.engine.networks import model
+from worker.engine.networks.config import NetworkConfig
+from worker.engine.networks.firewall.rules import ANY, ANY6
+from worker.engine.networks.model import EndpointRecord, PublishedPort, SandboxRecord
+from worker.engine.networks.ports.allocator import PortInUse, PortWish, bindings, wishes
+from worker.engine.networks.ports.proxy import carries
+from worker.engine.networks.sandbox.netns import Plumbing
+from worker.engine.networks.store import Catalog
+
+
+def with_ports(record: SandboxRecord, catalog: Catalog, plumbing: Plumbing, config: NetworkConfig) -> SandboxRecord:
+    """Reserve the wished ports of the host, unless ports are reserved already or no network allows publishing. Raises
+    PortInUse in Docker's words; nothing is reserved then."""
+    ends = record.publishing if record.ports or record.publish_all else ()
+    if not ends or record.on_host:
+        return record
+    first = _first(ends)
+    default_ip = catalog.networks[first.network_id].option(model.OPTION_HOST_BINDING, config.ip)
+    if not first.address:
+        default_ip = ANY6
+    wished = wishes(
+        record.ports,
+        record.exposed,
+        record.publish_all,
+        default_ip,
+        ipv6=any(made.address6 for made in ends),
+        carried=carries(config),
+    )
+    if not first.address and (four := next((each.host_ip for each in wished if ":" not in each.host_ip), "")):
+        raise NotSupported(f"publishing a port on the IPv4 address {four} needs a network with IPv4")
+    try:
+        reserved = plumbing.take_ports(_translated(wished, ends), partial(_target, ends))
+    except PortInUse as error:
+        raise PortInUse(
+            f"driver failed programming external connectivity on endpoint {record.container_name} "
+            f"({first.id}): {error.message}"
+        ) from None
+    return replace(record, published=_with_direct(record, reserved))
+
+
+def led_on(record: SandboxRecord) -> SandboxRecord:
+    """Lead published ports to the endpoint of the default route: by that the answers leave. Ports for which no endpoint
+    remains are left out. Pure."""
+    ends = record.publishing
+    led = (replace(port, container_ip=_target(ends, port.protocol, port.host_ip)) for port in record.on_host)
+    return replace(record, published=_with_direct(record, (port for port in led if port.container_ip)))
+
+
+def _target(ends: Sequence[EndpointRecord], protocol: str, host_ip: str) -> str:
+    """The container's address for a port at this address of the host. Empty if the port can't lead there."""
+    if ":" not in host_ip:
+        return next((made.address for made in ends if made.address and not made.routed), "")
+    if any(made.address6 for made in ends):
+        return next((made.address6 for made in ends if made.address6 and not made.routed6), "")
+    return _first(ends).address if ends and protocol != "sctp" else ""
+
+
+def _translated(wished: Iterable[PortWish], ends: Sequence[EndpointRecord]) -> Iterator[PortWish]:
+    """The wishes without the host's addresses of a routed family: no port of the host is taken there."""
+    for wish in wished:
+        if host_ips := [each for each in wish.host_ips if _target(ends, wish.protocol, each)]:
+            yield replace(wish, host_ip=host_ips[0], twin="".join(host_ips[1:]))
+
+
+def _with_direct(record: SandboxRecord, on_host: Iterable[PublishedPort]) -> tuple[PublishedPort, ...]:
+    """All published ports. Clients expect a port's IPv4 binding first."""
+    direct = _direct(record)
+    return tuple(sorted((*on_host, *direct), key=lambda port: ":" in port.host_ip) if direct else on_host)
+
+
+def _direct(record: SandboxRecord) -> list[PublishedPort]:
+    """The wished ports at the container's own addresses, where a routed network has the default route. Of a binding
+    only the family of its address counts, as with dockerd."""
+    ends = record.publishing
+    four = next((made.address if made.routed else "" for made in ends if made.address), "")
+    six = next((made.address6 if made.routed6 else "" for made in ends if made.address6), "")
+    if not (four or six):
+        return []
+    found = (
+        PublishedPort(protocol=protocol, host_ip=every, host_port=0, container_ip=address, container_port=number)
+        for number, protocol, binding in bindings(record.ports, record.exposed, record.publish_all)
+        for every, address in ((ANY, four), (ANY6, six))
+        if address and (not binding.host_ip or (":" in binding.host_ip) == (":" in every))
+    )
+    return list(dict.fromkeys(found))
+
+
+def _first(ends: Sequence[EndpointRecord]) -> EndpointRecord:
+    """The endpoint for ports at IPv4 addresses of the host; any other if no network has IPv4."""
+    return next((made for made in ends if made.address), ends[0])

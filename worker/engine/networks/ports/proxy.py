@@ -1,0 +1,159 @@
+"""Carries connections and datagrams from IPv6 addresses of the host to containers, where no rule of the kernel can: to
+containers without an IPv6 address, and from `::1`.
+
+The routing mesh's relay does the work, in a process of its own. The process outlives the daemon. A host without such
+ports has no such process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection, Iterable, Sequence
+from pathlib import Path
+from typing import Final
+
+from api.errors import ShoalError
+from base.supervise import TaskOwner
+from worker.engine.networks.config import NetworkConfig
+from worker.engine.networks.kernel import links6
+from worker.engine.networks.listenaddresses import number, place
+from worker.engine.networks.model import PublishedPort
+from worker.engine.networks.ports.allocator import HostPorts
+from worker.engine.networks.proxy.client import Relays
+from worker.engine.networks.proxy.table import Entry
+
+log = logging.getLogger(__name__)
+
+IDLE_S: Final = 10.0
+"""How long a relay without ports waits for the next container."""
+AGAIN_S: Final = 5.0
+"""Pause before the next try after the relay has failed."""
+
+_UDP: Final = 1 << 160
+_PROTOCOLS: Final = {"tcp": 0, "udp": _UDP}
+"""Protocols of relayed ports. The value is set in the number that names such a port to the relay."""
+
+
+def carries(config: NetworkConfig) -> bool:
+    """Whether ports are published on IPv6 addresses of this host for all containers."""
+    return config.userland_proxy and links6.usable()
+
+
+def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
+    """The relay's entries for the ports that need the relay. Pure."""
+    return {
+        number((port.host_ip, port.host_port)) | _PROTOCOLS[port.protocol]: Entry(
+            port.container_port, (port.container_ip,), plain=True
+        )
+        for port in published
+        if port.protocol in _PROTOCOLS and ":" in port.host_ip and not port.direct
+    }
+
+
+def held(known: int) -> tuple[str, str, int]:
+    """(protocol, address, port) of a relay's number. Pure."""
+    protocol = "udp" if known & _UDP else "tcp"
+    return protocol, *place(known & ~_UDP)
+
+
+class Carrier:
+    """One per daemon. Containers start without waiting for the relay. Until the relay has a port, connections wait in
+    the socket that reserves the port."""
+
+    def __init__(self, directory: Path, ports: HostPorts) -> None:
+        """`directory`: for the relay's socket."""
+        self._changed = asyncio.Event()
+        self._relays = Relays(directory, self._changed.set)
+        self._ports = ports
+        self._wanted: dict[int, Entry] = {}
+        self._found: set[int] = set()
+        """Ports of a relay that ran on without a daemon, until `begin`."""
+        self._talking = asyncio.Lock()
+        self._owner = TaskOwner("carrier")
+
+    async def take_up(self) -> None:
+        """Take over the sockets of a relay that ran on without a daemon. `begin` must follow."""
+        try:
+            for known, listener in (await self._relays.find()).items():
+                self._ports.take_up(*held(known), listener)
+                self._found.add(known)
+        except ShoalError as error:
+            log.error("relay of published ports not found again error=%s", error)
+        self._owner.spawn(self._follow(), name="follow")
+
+    async def begin(self, published: Iterable[PublishedPort]) -> None:
+        """Carry for these ports alone: containers may have ended without a daemon."""
+        self._wanted = entries(published)
+        gone = self._found - self._wanted.keys()
+        self._found.clear()
+        await self._drop(gone)
+        for known in gone:
+            self._ports.give_back(*held(known))
+
+    async def close(self) -> None:
+        """A relay with ports runs on."""
+        async with self._talking:  # a relay may just be starting
+            await self._owner.close()
+        if not (self._wanted or self._found):
+            await self._bring()
+        await self._relays.close()
+
+    def carry(self, published: Iterable[PublishedPort]) -> None:
+        """Accept connections on these ports soon."""
+        if new := entries(published):
+            self._wanted |= new
+            self._changed.set()
+
+    async def leave(self, published: Sequence[PublishedPort]) -> None:
+        """Accept no more connections on these ports. Once the sockets of `HostPorts` are closed, too, the ports are
+        free."""
+        gone = entries(published).keys()
+        for known in gone:
+            self._wanted.pop(known, None)
+        self._found -= gone
+        if gone:
+            await self._drop(gone)
+
+    async def _drop(self, gone: Collection[int]) -> None:
+        async with self._talking:
+            try:
+                await self._relays.drop(gone)
+            except ShoalError as error:
+                log.error("relay keeps published ports error=%s", error)
+        self._changed.set()
+
+    async def _follow(self) -> None:
+        """Tell the relay of each change."""
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            if not self._wanted and await self._changes_within(IDLE_S):
+                continue
+            if not await self._bring():
+                await asyncio.sleep(AGAIN_S)
+                self._changed.set()
+
+    async def _changes_within(self, seconds: float) -> bool:
+        try:
+            async with asyncio.timeout(seconds):
+                await self._changed.wait()
+        except TimeoutError:
+            return False
+        return True
+
+    async def _bring(self) -> bool:
+        """Bring the relay to the wanted ports. Without ports no relay runs. Returns whether the relay has followed."""
+        async with self._talking:
+            wanted, listeners = dict(self._wanted), {}
+            for known in wanted:
+                if (listener := self._ports.socket_of(*held(known))) is not None:
+                    listeners[known] = listener
+            try:
+                if listeners:
+                    await self._relays.serve({each: wanted[each] for each in listeners}, listeners)
+                await self._relays.keep_only(listeners.keys() | self._found, ())
+            except (ShoalError, OSError) as error:
+                log.error("containers are not reached by IPv6 error=%s", error)
+                return False
+            return True

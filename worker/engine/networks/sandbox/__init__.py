@@ -1,0 +1,1 @@
+"""Sandboxes: the network namespace of a container, and its endpoints."""

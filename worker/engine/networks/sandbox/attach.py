@@ -1,0 +1,115 @@
+"""The networks of containers that start and end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from base.histogram import Durations
+from worker.engine.interfaces import NetworkRequest, Sandbox
+from worker.engine.networks import validate
+from worker.engine.networks.deps import Kit
+from worker.engine.networks.dns.files import only_host_reaches
+from worker.engine.networks.model import NetworkRecord, SandboxRecord
+from worker.engine.networks.overlay.attachments import Guests
+from worker.engine.networks.sandbox import plan as sandbox_plan
+from worker.engine.networks.sandbox import views
+from worker.engine.networks.sandbox.join import Places
+from worker.engine.networks.sandbox.release import Leaving
+from worker.engine.networks.service import Administration
+
+
+class Attaching:
+    """One per controller."""
+
+    def __init__(
+        self,
+        kit: Kit,
+        namespaces: Path,
+        administration: Administration,
+        guests: Guests,
+        leaving: Leaving,
+        places: Places,
+        moved: Callable[[SandboxRecord], None],
+    ) -> None:
+        """
+        Args:
+            namespaces: the directory for the containers' network namespaces.
+            moved: called with each container that has come or gone.
+        """
+        self.attached, self.detached = Durations(), Durations()
+        self._kit = kit
+        self._namespaces = namespaces
+        self._administration = administration
+        self._guests = guests
+        self._leaving = leaving
+        self._places = places
+        self._moved = moved
+
+    async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
+        """See `parts.Networks.attach`."""
+        async with self._kit.turns.of(request.container_id):
+            await self._detach(request.container_id)
+            # A container that starts again has its address again: others may have looked it up only once.
+            await self._leaving.over(request.container_id)
+            try:
+                with self.attached.timed():
+                    return await self._attach(await self._guests.place(request), placed)
+            finally:
+                self._guests.done(request.container_id)
+
+    async def _attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
+        record = await self._plan(request)
+        if only_host_reaches(record, self._kit.config):
+            record = replace(record, embedded_dns=True)
+        record = await self._places.join(record, userns=request.userns, placed=lambda made: placed(views.view(made)))
+        self._moved(record)
+        self._tell_ends("connect", record)
+        return views.view(record)
+
+    async def _plan(self, request: NetworkRequest) -> SandboxRecord:
+        """Allocate the addresses. Wait for an address if its last container is just leaving."""
+        check = partial(validate.check, request, self._kit.catalog, self._kit.config, stored=True)
+        networks = check()
+        if await self._administration.make_gateway(networks):
+            networks = check()  # with the new bridge
+        try:
+            return self._allocate(request, networks)
+        except Conflict:
+            if not self._leaving.some:
+                raise
+            await self._leaving.over()
+            return self._allocate(request, networks)
+
+    def _allocate(self, request: NetworkRequest, networks: Sequence[NetworkRecord]) -> SandboxRecord:
+        files_of = ""
+        if request.mode.startswith("container:"):
+            other = self._kit.book.find(request.mode.partition(":")[2])
+            files_of = (other.files_of or other.directory) if other else ""
+        return sandbox_plan.sandbox(request, networks, self._kit.catalog, self._namespaces, files_of)
+
+    async def detach(self, container_id: str) -> None:
+        """See `parts.Networks.detach`. Ports and namespace are gone on return."""
+        async with self._kit.turns.of(container_id):
+            with self.detached.timed():
+                await self._detach(container_id)
+
+    async def _detach(self, container_id: str) -> None:
+        record = self._kit.book.get(container_id)
+        if record is None:
+            return
+        await self._places.leave(record, wait=False)
+        self._guests.tidy()
+        self._moved(record)
+        self._tell_ends("disconnect", record)
+
+    def _tell_ends(self, action: str, record: SandboxRecord) -> None:
+        """Publish an event for each endpoint. An overlay has no name to tell once the managers have taken the overlay
+        away."""
+        for made in record.endpoints:
+            if (network := self._kit.catalog.networks.get(made.network_id)) is not None:
+                self._kit.tell(action, network, record.container_id)

@@ -1,0 +1,322 @@
+"""The kernel's side of sandboxes: the netlink thread, the host's rule set, held ports, and the retiring of links.
+
+Every removal is idempotent, and so also the undo of a failure half-way and the clean-up after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import time
+from collections.abc import Callable, Iterable, Sequence
+from ipaddress import IPv4Interface, IPv4Network
+from pathlib import Path
+from typing import BinaryIO, Concatenate, ParamSpec, TypeVar
+
+from msgspec.structs import replace
+
+from api.errors import Internal
+from api.wire.ipam import parse_routes
+from base import faultpoint
+from base.offload import Pool
+from worker.engine.networks import macvlan
+from worker.engine.networks.firewall.hostrules import HostRules
+from worker.engine.networks.kernel import conntrack, links, links6
+from worker.engine.networks.kernel.forwarding import Forwarding
+from worker.engine.networks.kernel.hostaddresses import address_of
+from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
+from worker.engine.networks.kernel.links import Links
+from worker.engine.networks.kernel.netnspool import Spares
+from worker.engine.networks.model import (
+    GATEWAY_NETWORK,
+    ISOLATED,
+    OPTION_MODE6,
+    EndpointRecord,
+    NetworkRecord,
+    PublishedPort,
+    SandboxRecord,
+)
+from worker.engine.networks.ports.allocator import HostPorts, PortWish
+from worker.engine.networks.ports.proxy import Carrier
+from worker.engine.syscalls import netns
+
+log = logging.getLogger(__name__)
+P = ParamSpec("P")
+R = TypeVar("R")
+
+LINK_GONE_S = 1.0
+"""The time that the kernel may take to drop the links of an unused namespace."""
+_POLL_S = 0.01
+
+
+class Plumbing:
+    """Owns the threads and sockets to the kernel."""
+
+    def __init__(
+        self,
+        table: str,
+        wanted: Callable[[], tuple[Sequence[NetworkRecord], Sequence[PublishedPort]]],
+        notes: Path,
+        *,
+        open_router: bool,
+    ) -> None:
+        """`notes`: see `Forwarding`, and for the socket of the relay; the others: see `HostRules`."""
+        self.table = table
+        self.rules = HostRules(table, wanted, Forwarding(notes), open_router=open_router)
+        self.ports = HostPorts()
+        self.carrier = Carrier(notes / "carrier", self.ports)
+        self.spares = Spares()
+        self._pool = Pool("netlink", 1)
+        self._links: Links | None = None
+
+    async def close(self) -> None:
+        """Close threads and sockets; links, namespaces and rules stay."""
+        await self.carrier.close()
+        self.ports.close()
+        await self.spares.close()
+        if self._links is not None:
+            await self._pool.run(self._links.close)
+            self._links = None
+        await asyncio.to_thread(self._pool.close)
+        await self.rules.close()
+
+    async def _run(self, function: Callable[Concatenate[Links, P], R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run in the netlink thread, the owner of the `Links`. Raises Internal with the kernel's words."""
+
+        def work() -> R:
+            if self._links is None:
+                self._links = Links()
+            try:
+                return function(self._links, *args, **kwargs)
+            except OSError as error:
+                raise Internal(f"failed to set up container networking: {error}") from error
+
+        return await self._pool.run(work)
+
+    # --- the host ---------------------------------------------------------------------------------------------
+
+    async def routes(self) -> list[tuple[str, IPv4Network]]:
+        """(interface, destination) of the host's routes."""
+        return await self._pool.run(lambda: parse_routes(Path("/proc/thread-self/net/route").read_text()))
+
+    async def address_of(self, link: str) -> IPv4Interface | None:
+        """The first IPv4 address of a link of the host."""
+        return await self._pool.run(address_of, link)
+
+    async def link_exists(self, name: str) -> bool:
+        return await self._pool.run(links.index_of, name) is not None
+
+    async def is_anothers(self, link: str) -> bool:
+        """Whether another engine made the link."""
+        return await self._run(Links.owner, link) not in ("", self.table)
+
+    async def ensure_network(self, record: NetworkRecord) -> None:
+        """Make the host's link of a network, unless the link is the user's. Idempotent. Raises Conflict when a link of
+        another kind has the name."""
+        if record.parent:
+            if record.parent_made:
+                await self._run(Links.ensure_parent, record.parent, macvlan.vlan(record.parent))
+                faultpoint.reach("parent.made")
+            return
+        address = record.bridge_address
+        plan = BridgePlan(record.bridge, address, record.mtu, filtered=not record.icc, owner=self.table)
+        if record.ipv6 and record.pool6 is not None and record.option(OPTION_MODE6, "") != ISOLATED:
+            plan = replace(plan, address6=f"{record.pool6.gateway}/{record.pool6.subnet.partition('/')[2]}")
+        await self._run(Links.ensure_bridge, plan)
+        faultpoint.reach("bridge.made")
+
+    async def remove_networks(self, records: Iterable[NetworkRecord]) -> None:
+        """Remove the host's links of networks, except links of the user's. Idempotent."""
+        ours = [record.parent if record.parent_made else record.bridge for record in records]
+        await self._run(Links.remove_all, list(filter(None, ours)))
+
+    async def remove_link(self, name: str) -> None:
+        await self._run(Links.remove, name)
+
+    async def forget_networks(self, *records: NetworkRecord) -> None:
+        """When networks begin or end: forget the flows on their addresses. Old flows would count as established in the
+        next network with the addresses."""
+        pools = [record.pool6 for record in records if record.ipv6 and record.pool6 is not None]
+        subnets = [record.subnet for record in records] + [pool.subnet for pool in pools]
+        try:
+            await self._pool.run(conntrack.forget_subnets, [subnet for subnet in subnets if subnet])
+        except OSError as error:  # no connection tracking, no flows
+            log.warning("flows not forgotten subnets=%s error=%s", subnets, error)
+
+    # --- sandboxes --------------------------------------------------------------------------------------------
+
+    def take_ports(self, wished: Iterable[PortWish], target: Callable[[str, str], str]) -> tuple[PublishedPort, ...]:
+        """Reserve all ports or none. `target` gives the container's address for a protocol and an address of the host.
+        Raises PortInUse."""
+        taken: list[PublishedPort] = []
+        try:
+            for wish in wished:
+                port = self.ports.take(wish)
+                taken.extend(
+                    PublishedPort(
+                        protocol=wish.protocol,
+                        host_ip=host_ip,
+                        host_port=port,
+                        container_ip=target(wish.protocol, host_ip),
+                        container_port=wish.container_port,
+                    )
+                    for host_ip in wish.host_ips
+                )
+        except BaseException:
+            self.give_back(taken)
+            raise
+        return tuple(taken)
+
+    def give_back(self, published: Iterable[PublishedPort]) -> None:
+        for port in published:
+            self.ports.give_back(port.protocol, port.host_ip, port.host_port)
+
+    async def make_namespace(self, path: Path, userns: Path | None = None) -> int:
+        """Make a network namespace with loopback up. Answers the inode. On failure nothing is left."""
+        return await self._pool.run(_make, path, userns, self.spares.take() if userns is None else None)
+
+    async def publish(self, published: Sequence[PublishedPort]) -> None:
+        """Lead ports to containers. The ports must be among the `wanted` ports of `HostRules` already."""
+        await self.rules.publish([port for port in published if port.by_rule])
+        self.carrier.carry(published)
+        await self._forget_flows(published)
+        faultpoint.reach("ports.published")
+
+    async def unpublish(self, published: Sequence[PublishedPort], *, keeping: Sequence[PublishedPort] = ()) -> None:
+        """Take back the rules, then the sockets that reserve the ports: so no port is free while a rule still leads
+        somewhere. The sockets of `keeping` stay. Idempotent."""
+        try:
+            await self.carrier.leave(published)
+            await self.rules.unpublish([port for port in published if port.by_rule])
+            await self._forget_flows(published)
+        finally:
+            kept = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
+            self.give_back(each for each in published if (each.protocol, each.host_ip, each.host_port) not in kept)
+
+    async def _forget_flows(self, published: Sequence[PublishedPort]) -> None:
+        udp = [each for each in published if each.protocol == "udp" and not each.direct]
+        for family, six in ((socket.AF_INET, False), (socket.AF_INET6, True)):
+            ports = {each.host_port for each in udp if (":" in each.host_ip) == six}
+            if ports:
+                await self._pool.run(conntrack.forget_udp, ports, family)
+
+    async def join(self, record: SandboxRecord, plan: EndpointPlan) -> None:
+        """Make a link in the existing namespace of a sandbox."""
+        await self._run(Links.add_endpoint, plan, Path(record.netns))
+        faultpoint.reach("link.made")
+
+    async def remove_endpoint(self, record: SandboxRecord, made: EndpointRecord) -> None:
+        """Remove the links of an endpoint of a running sandbox. Idempotent."""
+        if made.parent or made.overlay:
+            await self._pool.run(links.remove_inside, Path(record.netns), made.interface)
+        else:
+            await self.remove_link(made.link)
+
+    async def endpoint_exists(self, record: SandboxRecord, made: EndpointRecord) -> bool:
+        """Whether a running sandbox has the link of an endpoint. Links of overlays are not looked for."""
+        if made.overlay or not (made.link or made.parent):
+            return True
+        if made.link:
+            return await self.link_exists(made.link)
+        return await self._pool.run(_has_link, Path(record.netns), made.interface)
+
+    async def unlink(self, record: SandboxRecord, left: Sequence[EndpointRecord], kept: Sequence[EndpointPlan]) -> None:
+        """Remove the links of some endpoints of a running sandbox. Default routes by removed links lead by `kept` links
+        from then on."""
+        for made in left:
+            await self.remove_endpoint(record, made)
+            faultpoint.reach("link.removed")
+        if any(made.gateway for made in left):  # an earlier release may have ranked the networks in another way
+            gateway = next((plan.gateway for plan in kept if plan.gateway), "")
+            await self._pool.run(links.set_default_route, Path(record.netns), gateway)
+        after = next((plan for plan in kept if plan.gateway6), None)
+        if record.way_out6 in left and after is not None:  # else the route went with the last link
+            await self._pool.run(links6.set_default_route, Path(record.netns), after.interface, after.gateway6)
+
+    async def tear_down(self, record: SandboxRecord) -> None:
+        """Take back the published ports of a whole sandbox and remove its namespace. The kernel removes the links
+        soon after: see `links_gone`."""
+        try:
+            await self.unpublish(record.published)
+        finally:
+            if record.owned and record.netns:
+                names = [made.interface for made in record.endpoints if made.parent]
+                await self._pool.run(_remove_namespace, Path(record.netns), names)
+                faultpoint.reach("netns.removed")
+
+    async def links_gone(self, record: SandboxRecord) -> None:
+        """Wait until the kernel has dropped the links: a worker of the kernel drops links in batches, off everybody's
+        way. After LINK_GONE_S (somebody still holds the namespace) remove the links by hand."""
+        names = [made.link for made in record.endpoints if made.link and not made.overlay]
+        deadline = time.monotonic() + LINK_GONE_S
+        while names and time.monotonic() < deadline:
+            names = [name for name in names if await self.link_exists(name)]
+            if names:
+                await asyncio.sleep(_POLL_S)
+        for name in names:
+            await self.remove_link(name)
+
+    async def forget_flows_to(self, record: SandboxRecord) -> None:
+        """Forget the flows from published ports and the routing mesh to endpoints that are gone."""
+        reached = {port.container_ip for port in record.published}
+        reached |= {made.address for made in record.endpoints if made.network_name == GATEWAY_NETWORK}
+        try:
+            await self._pool.run(conntrack.forget_ended, reached)
+        except OSError as error:  # no connection tracking, no flows
+            log.warning("flows not forgotten addresses=%s error=%s", reached, error)
+
+    async def namespace_of(self, record: SandboxRecord) -> bool:
+        """Whether a running container's namespace is under the recorded path. A mount from the last daemon's mount
+        namespace is not visible here: then the namespace is found again by the inode."""
+        return await self._pool.run(_find_again, Path(record.netns), record.netns_inode)
+
+    async def sweep(self, directory: Path, known: set[str]) -> None:
+        """Remove namespace files that no record names."""
+        await self._pool.run(_sweep, directory, known)
+
+
+def _make(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
+    if spare is None:
+        links.make_sandbox(path, userns)
+    else:
+        with spare:
+            netns.keep_open(spare, path)
+    faultpoint.reach("netns.made")
+    return netns.identity(path)
+
+
+def _remove_namespace(path: Path, interfaces: Sequence[str]) -> None:
+    """Remove a sandbox's macvlan links, then the namespace. The kernel would remove the links some time after the
+    namespace, and until then no other container could have the hardware addresses on the parent."""
+    for name in interfaces if netns.is_namespace(path) else ():
+        links.remove_inside(path, name)
+    netns.remove(path)
+
+
+def _has_link(path: Path, name: str) -> bool:
+    return netns.is_namespace(path) and netns.call(path, lambda: links.index_of(name)) is not None
+
+
+def _find_again(path: Path, inode: int) -> bool:
+    if netns.is_namespace(path):
+        return True
+    pid = netns.find_process(inode)
+    if pid is None:
+        return False
+    netns.keep(pid, path)
+    log.info("network namespace kept again path=%s pid=%d", path, pid)
+    return True
+
+
+def _sweep(directory: Path, known: set[str]) -> None:
+    if not directory.is_dir():
+        return
+    for path in directory.iterdir():
+        if str(path) in known:
+            continue
+        if netns.is_namespace(path) and (pid := netns.find_process(netns.identity(path))) is not None:
+            log.warning("network namespace of no record is left alone, for it is in use path=%s pid=%d", path, pid)
+            continue
+        log.info("network namespace of no record removed path=%s", path)
+        netns.remove(path)

@@ -1,0 +1,209 @@
+"""From a container's request to the record of a sandbox, and from a sandbox's record to the next record.
+
+Pure but for the allocation of addresses in the catalog's subnets. On failure the allocation is undone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
+from api.types.endpoint import EndpointSettings
+from base.ids import hex_id
+from worker.engine.interfaces import NetworkRequest
+from worker.engine.networks import addresses
+from worker.engine.networks.endpoints import endpoint
+from worker.engine.networks.model import (
+    BRIDGE,
+    CONTAINER,
+    GATE,
+    GATEWAY_NETWORK,
+    HOST,
+    NONE,
+    EndpointRecord,
+    NetworkRecord,
+    SandboxRecord,
+)
+from worker.engine.networks.ports import allocator as port_allocator
+from worker.engine.networks.store import Catalog
+
+_DEFAULT = ("", "default", BRIDGE)
+"""Modes of the default bridge."""
+
+
+def kind_of(mode: str) -> str:
+    """host, none, container or bridge (any bridge network)."""
+    if mode in (HOST, NONE):
+        return mode
+    return CONTAINER if mode.startswith("container:") else BRIDGE
+
+
+def wanted_networks(request: NetworkRequest, catalog: Catalog) -> list[NetworkRecord]:
+    """The networks to join, the mode's own first. Raises NotFound, Conflict (host or none beside more
+    networks)."""
+    kind = kind_of(request.mode)
+    if kind == CONTAINER or request.alone:
+        return []
+    absent = _DEFAULT if catalog.named(BRIDGE) is None else ()
+    asked = [ref for ref in (request.mode or BRIDGE, *sorted(request.endpoints)) if ref not in absent]
+    found = list({network.id: network for network in map(catalog.resolve, asked)}.values())
+    if any(network.config_only for network in found):
+        raise _config_only()
+    if len(found) > 1 and any(not network.joinable for network in found):
+        raise Conflict("container cannot be connected to the networks host or none together with others")
+    gateway = catalog.named(GATEWAY_NETWORK)
+    if gateway is not None and any(network.is_overlay and not network.internal for network in found):
+        found.append(gateway)
+    return found
+
+
+def settings_for(network: NetworkRecord, request: NetworkRequest) -> EndpointSettings:
+    """The request's wishes for a network, under its name or id."""
+    for key in (network.name, network.id, "default" if network.name == "bridge" else ""):
+        if key in request.endpoints:
+            return request.endpoints[key]
+    return EndpointSettings()
+
+
+def sandbox(
+    request: NetworkRequest, networks: Sequence[NetworkRecord], catalog: Catalog, directory: Path, files_of: str
+) -> SandboxRecord:
+    """The record of a new sandbox, without ports. On failure no address stays allocated."""
+    kind = kind_of(request.mode)
+    identity = hex_id()
+    if request.join is not None and kind == CONTAINER:
+        netns = str(request.join)
+    else:
+        netns = "" if kind in (HOST, CONTAINER) else str(directory / identity[:12])
+    record = SandboxRecord(
+        id=identity,
+        container_id=request.container_id,
+        container_name=request.container_name.lstrip("/"),
+        mode=kind,
+        netns=netns,
+        owned=kind in (BRIDGE, NONE),
+        directory=str(request.directory),
+        hostname=request.hostname,
+        domainname=request.domainname,
+        extra_hosts=tuple(request.extra_hosts),
+        dns=tuple(request.dns),
+        dns_search=tuple(request.dns_search),
+        dns_options=tuple(request.dns_options),
+        exposed=tuple(dict.fromkeys(map(port_allocator.normal, (*request.exposed, *request.ports)))),
+        ports={key: tuple(bindings) for key, bindings in request.ports.items()},
+        publish_all=request.publish_all,
+        without_ipv6=request.without_ipv6,
+        files_of=files_of,
+    )
+    wishes = [(network, settings_for(network, request)) for network in networks]
+    if wishes and not wishes[0][1].mac_address:  # the container's own hardware address is for its first network
+        wishes[0] = networks[0], replace(wishes[0][1], mac_address=request.mac_address)
+    record = _joined(record, wishes, catalog)
+    if (
+        request.mode in _DEFAULT and not request.alone and catalog.named(BRIDGE) is None
+    ):  # without a default bridge the container is alone
+        alone = EndpointRecord(id="", network_id="", network_name=BRIDGE)
+        record = replace(record, endpoints=(*record.endpoints, alone))
+    return record
+
+
+def connected(
+    sandbox: SandboxRecord, network: NetworkRecord, settings: EndpointSettings, catalog: Catalog
+) -> SandboxRecord:
+    """The sandbox of a running container with `network` added. An overlay brings the container's way to the world
+    along. On failure no address stays allocated.
+
+    Raises:
+        Forbidden: the container can't join any network, can't join `network`, or has joined `network` already.
+        Conflict, InvalidArgument, Unavailable: no address, or not the wished address.
+    """
+    _refuse_shared(sandbox)
+    if network.config_only:
+        raise _config_only()
+    if network.name == NONE and not sandbox.endpoints:
+        return _joined(replace(sandbox, mode=NONE), [(network, settings)], catalog)
+    if not network.joinable:
+        raise Forbidden(f"container cannot be connected to network {network.name}")
+    if not network.is_overlay:
+        addresses.wished(network, settings, catalog)
+    if any(made.network_id == network.id for made in sandbox.endpoints):
+        raise Forbidden(f"endpoint with name {sandbox.container_name} already exists in network {network.name}")
+    wishes = [(network, replace(settings, mac_address=""))]  # as dockerd, which heeds the address only at a start
+    gateway = catalog.named(GATEWAY_NETWORK)
+    if gateway is not None and network.is_overlay and not network.internal and sandbox.way_out is None:
+        wishes.append((gateway, EndpointSettings()))
+    return _joined(sandbox, wishes, catalog)
+
+
+def disconnected(sandbox: SandboxRecord, network: NetworkRecord, catalog: Catalog) -> SandboxRecord:
+    """The sandbox of a running container without `network`. With the last overlay goes the container's way to the
+    world. A container that leaves `none` may join others. Raises NotFound, Forbidden, InvalidArgument."""
+    left = next((made for made in sandbox.endpoints if made.network_id == network.id), None)
+    if left is None:
+        raise NotFound(f"container {sandbox.container_id} is not connected to network {network.name}")
+    if sandbox.mode == HOST:
+        raise InvalidArgument(
+            "cannot disconnect container from host network - container was created in host network mode"
+        )
+    if sandbox.mode == NONE:
+        return replace(sandbox, mode=BRIDGE, endpoints=())
+    _refuse_shared(sandbox)
+    others = [made for made in sandbox.endpoints if made is not left]
+    # The catalog may lack a network of the container's: an ingress network can be removed before the tasks have ended.
+    internal = {each.id for each in catalog.networks.values() if each.internal}
+    if left.overlay and not any(made.overlay and made.network_id not in internal for made in others):
+        others = [made for made in others if made.network_name != GATEWAY_NETWORK]
+    return replace(sandbox, endpoints=tuple(others))
+
+
+def beyond(record: SandboxRecord, other: SandboxRecord | None) -> SandboxRecord:
+    """The sandbox with only the endpoints and published ports that `other` lacks. None lacks all."""
+    if other is None:
+        return record
+    known = set(other.published)
+    return replace(
+        record,
+        endpoints=tuple(made for made in record.endpoints if made not in other.endpoints),
+        published=tuple(port for port in record.published if port not in known),
+    )
+
+
+def needs_dns(sandbox: SandboxRecord, catalog: Catalog) -> bool:
+    """Whether the container is on a network of the user's, where the embedded DNS answers."""
+    found = (catalog.networks.get(made.network_id) for made in sandbox.endpoints)
+    return any(network is not None and not network.predefined for network in found)
+
+
+def _joined(
+    sandbox: SandboxRecord, wishes: Iterable[tuple[NetworkRecord, EndpointSettings]], catalog: Catalog
+) -> SandboxRecord:
+    """The sandbox with an endpoint more for each wish. On failure no address stays allocated."""
+    record = sandbox
+    try:
+        for network, settings in wishes:
+            record = replace(record, endpoints=(*record.endpoints, endpoint(network, settings, record, catalog)))
+    except BaseException:
+        addresses.release(beyond(record, sandbox).endpoints, catalog)
+        raise
+    served = needs_dns(record, catalog) and record.container_id != GATE
+    return replace(record, embedded_dns=record.embedded_dns or served)
+
+
+def _config_only() -> Forbidden:
+    return Forbidden("cannot create endpoint on configuration-only network")
+
+
+def _refuse_shared(sandbox: SandboxRecord) -> None:
+    """Raises Forbidden unless the container has a namespace of its own, with bridges."""
+    if sandbox.mode in (HOST, CONTAINER):
+        raise Forbidden(
+            "container sharing network namespace with another container or host cannot be connected "
+            "to any other network"
+        )
+    if sandbox.mode == NONE:
+        raise Forbidden(
+            "container cannot be connected to multiple networks with one of the networks in private (none) mode"
+        )

@@ -1,0 +1,108 @@
+"""Networking after a start of the daemon. Sandboxes of running containers are taken up again. Everything half-made by a
+crash is removed."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Hashable, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import ShoalError
+from worker.engine.database.records import Delete
+from worker.engine.networks import model
+from worker.engine.networks.deps import Kit
+from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.model import SandboxRecord
+from worker.engine.networks.ports import mapper as port_mapper
+from worker.engine.networks.sandbox.join import Places
+
+log = logging.getLogger(__name__)
+
+
+class Restoring:
+    """One per controller."""
+
+    def __init__(self, kit: Kit, namespaces: Path, answering: Answering, places: Places) -> None:
+        self._kit = kit
+        self._namespaces = namespaces
+        self._answering = answering
+        self._places = places
+
+    async def take_up(self) -> None:
+        """Read the records of all sandboxes, and hold the addresses and ports again."""
+        found = await self._kit.records.all(model.SANDBOXES, SandboxRecord)
+        for sandbox in await self._present(list(found.values())):
+            self._kit.book.take_up(sandbox)
+            for port in sandbox.on_host:
+                place, ports = (port.protocol, port.host_ip, port.host_port), self._kit.plumbing.ports
+                if ports.socket_of(*place) is None and not ports.hold_again(*place):
+                    log.warning("published port is also used by another program port=%s", port.host_port)
+
+    async def _present(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
+        """The records that can all be true. A crash may leave two records for a container, port or address: a past
+        run's record, without a namespace, and the present run's record. The past run's record is removed."""
+        kept = {record.id: record for record in found}
+        holders: dict[Hashable, str] = {}
+        for record in found:
+            claims = _claims(record)
+            rivals = {holders[claim] for claim in claims if claim in holders} & kept.keys()
+            lost = {record.id} if rivals and not await self._kit.plumbing.namespace_of(record) else rivals
+            for past in map(kept.pop, lost):
+                log.info("sandbox of a past run removed container=%s", past.container_id[:12])
+                await self._kit.plumbing.links_gone(past)
+                await self._kit.records.write(Delete(model.SANDBOXES, past.id), fleeting=True)
+            if record.id in kept:
+                holders |= dict.fromkeys(claims, record.id)
+        return list(kept.values())
+
+    async def networks(self) -> None:
+        """Bridges and rules as the records say. Raises for a predefined network; failures of user networks are
+        logged."""
+        for record in self._kit.catalog.with_links():
+            try:
+                await self._kit.plumbing.ensure_network(record)
+            except ShoalError as error:
+                if record.predefined:
+                    raise
+                log.error("link could not be restored network=%s error=%s", record.name, error)
+        await self._kit.plumbing.rules.write()
+
+    async def reconcile(self, running: Collection[str]) -> None:
+        """Keep the sandboxes of `running` and of the mesh's gate, and remove all other sandboxes."""
+        for record in list(self._kit.book.all()):
+            if record.container_id == model.GATE:
+                stays = bool(await self._kit.plumbing.namespace_of(record))
+            else:
+                stays = record.container_id in running
+            if not stays:
+                await self._places.leave(record)
+            elif record.owned and record.container_id != model.GATE:
+                await self._run_on(record)
+        known = {record.netns for record in self._kit.book.all() if record.owned}
+        await self._kit.plumbing.sweep(self._namespaces, known)
+        await self._kit.plumbing.rules.write()
+
+    async def _run_on(self, record: SandboxRecord) -> None:
+        """Take up the sandbox of a container that ran on without a daemon: only the DNS server has to be started again.
+        An endpoint without a link was being made or removed when the daemon ended. Nobody was told of the endpoint
+        yet, so the endpoint is removed."""
+        if not await self._kit.plumbing.namespace_of(record):
+            log.warning("no network namespace any more container=%s", record.container_id)
+            return
+        there = [made for made in record.endpoints if await self._kit.plumbing.endpoint_exists(record, made)]
+        if len(there) < len(record.endpoints):
+            log.info("half-made endpoints removed container=%s", record.container_id[:12])
+            rest = port_mapper.led_on(replace(record, endpoints=tuple(there)))
+            await self._places.leave(record, rest)
+            record = rest
+        if record.embedded_dns:
+            await self._answering.serve(record)
+
+
+def _claims(record: SandboxRecord) -> set[Hashable]:
+    """Everything that no two sandboxes can share: the container, the ports of the host, the addresses."""
+    ports = {(port.protocol, port.host_ip, port.host_port) for port in record.on_host}
+    places = {(made.network_id, address) for made in record.endpoints for address in made.addresses}
+    return {record.container_id, *ports, *places}

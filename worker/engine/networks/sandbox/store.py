@@ -1,0 +1,87 @@
+"""The sandboxes of this host, in memory.
+
+Invariant: the names that DNS answers always match the sandboxes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Address, IPv6Address
+
+from api.errors import NotFound
+from base.ids import with_prefix
+from worker.engine.interfaces import Sandbox
+from worker.engine.networks.dns.table import NameTable
+from worker.engine.networks.model import SandboxRecord
+from worker.engine.networks.sandbox import views
+from worker.engine.networks.store import Catalog
+
+
+class SandboxBook:
+    """The sandboxes by container. A container has at most one."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        self._by_container: dict[str, SandboxRecord] = {}
+        self._views: dict[str, tuple[SandboxRecord, Sandbox]] = {}
+        self.names = NameTable()
+
+    def all(self) -> Collection[SandboxRecord]:
+        return self._by_container.values()
+
+    def by_container(self) -> Mapping[str, SandboxRecord]:
+        """Sandboxes by container id: a live view."""
+        return self._by_container
+
+    def get(self, container_id: str) -> SandboxRecord | None:
+        return self._by_container.get(container_id)
+
+    def view(self, container_id: str) -> Sandbox | None:
+        """What the container sees of its sandbox: the same object until the sandbox changes."""
+        record = self._by_container.get(container_id)
+        if record is None:
+            return None
+        known = self._views.get(container_id)
+        if known is None or known[0] is not record:
+            known = self._views[container_id] = record, views.view(record)
+        return known[1]
+
+    def running(self, container_id: str) -> SandboxRecord:
+        """Raises NotFound if the container has none."""
+        record = self._by_container.get(container_id)
+        if record is None:
+            raise NotFound(f"no network sandbox of container {container_id}")
+        return record
+
+    def find(self, ref: str) -> SandboxRecord | None:
+        """The sandbox of a container, by the container's id, name or unique id prefix."""
+        known = self._by_container
+        named = (record.container_id for record in known.values() if record.container_name == ref.lstrip("/"))
+        found = ref if ref in known else next(named, None) or next(iter(with_prefix(ref, known)), None)
+        return known[found] if found else None
+
+    def remember(self, record: SandboxRecord) -> None:
+        """Add a sandbox, or replace the container's earlier sandbox."""
+        old = self._by_container.get(record.container_id)
+        for made in old.endpoints if old else ():
+            self.names.remove(made)
+        self._by_container[record.container_id] = record
+        for made in record.endpoints:
+            self.names.add(made)
+
+    def forget(self, record: SandboxRecord) -> None:
+        """Remove a sandbox. Idempotent; a later sandbox of the same container stays."""
+        if self._by_container.get(record.container_id) is record:
+            del self._by_container[record.container_id]
+            self._views.pop(record.container_id, None)
+        for made in record.endpoints:
+            self.names.remove(made)
+
+    def take_up(self, sandbox: SandboxRecord) -> None:
+        """Add a sandbox of the daemon's last run, and allocate its addresses."""
+        self.remember(sandbox)
+        for made in sandbox.endpoints:
+            if made.address and made.network_id in self._catalog.subnets:
+                self._catalog.subnets[made.network_id].used.add(IPv4Address(made.address))
+            if made.address6 and made.network_id in self._catalog.subnets6:
+                self._catalog.subnets6[made.network_id].used.add(IPv6Address(made.address6))

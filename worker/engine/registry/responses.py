@@ -1,0 +1,103 @@
+"""Answers of registries: bodies, addresses, and errors in familiar words."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from typing import Any
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from api.errors import NotFound, ShoalError, Unauthorized, Upstream
+from base.text import whole
+from worker.engine.files import limits
+from worker.engine.images.reference import Reference
+from worker.engine.registry.decoding import decode_json
+from worker.engine.registry.urls import exact
+
+
+class RegistryError(Upstream):
+    """An unsuccessful answer of a registry; `explain` has the words for users."""
+
+    def __init__(self, status: int, code: str, message: str, wait_s: float = 0) -> None:
+        """`wait_s`: how long the registry asks its clients to wait."""
+        super().__init__(f"{code}: {message}" if code else message)
+        self.status = status
+        self.wait_s = wait_s
+
+
+def address_of(text: str) -> URL:
+    """An address from a registry's answer. Raises Upstream for a malformed address."""
+    try:
+        return exact(text)
+    except ValueError as error:
+        raise Upstream(f"registry names an address that is none: {text!r}") from error
+
+
+def no_connection(error: aiohttp.ClientConnectorError) -> str:
+    """The reason of a failed connection, in familiar words."""
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return f"dial tcp: lookup {error.host}: no such host"
+    if isinstance(error.os_error, ssl.SSLError):
+        plain = error.os_error.reason == "WRONG_VERSION_NUMBER"
+        return "http: server gave HTTP response to HTTPS client" if plain else f"tls: {error.os_error}"
+    if error.os_error.errno is None:
+        return str(error)
+    return f"dial tcp {error.host}:{error.port}: connect: {os.strerror(error.os_error.errno).lower()}"
+
+
+async def small_body(response: aiohttp.ClientResponse, size_max: int, what: str) -> bytes:
+    """The whole body. Raises Upstream beyond `size_max` bytes."""
+    raw = bytearray()
+    async for chunk in response.content.iter_chunked(limits.CHUNK):
+        raw += chunk
+        if len(raw) > size_max:
+            raise Upstream(f"{what} is larger than {size_max} bytes")
+    return bytes(raw)
+
+
+async def error_of(response: aiohttp.ClientResponse) -> RegistryError:
+    """The registry's own words, as Docker prints them: `manifest unknown: manifest unknown`."""
+    wait_s = wait_of(response.headers.get("Retry-After", ""), datetime.now(UTC))
+    try:
+        body = decode_json(await response.content.read(64 * 1024), dict[str, Any])
+        first = body["errors"][0]
+        code = str(first.get("code", "")).lower().replace("_", " ")
+        return RegistryError(response.status, code, str(first.get("message", "")), wait_s)
+    except (aiohttp.ClientError, msgspec.DecodeError, LookupError, TypeError, AttributeError):
+        return RegistryError(response.status, "", f"received unexpected HTTP status: {response.status}", wait_s)
+
+
+def wait_of(text: str, now: datetime) -> float:
+    """The seconds that a Retry-After header asks for, as a number or as a time; 0 for none."""
+    seconds = whole(text.strip())
+    if seconds is not None:
+        return seconds
+    try:
+        when = parsedate_to_datetime(text)
+    except ValueError:
+        return 0
+    return max(0, (when.replace(tzinfo=when.tzinfo or UTC) - now).total_seconds())
+
+
+def explain(error: ShoalError, reference: Reference) -> ShoalError:
+    """A registry's refusal of a manifest in the words clients know."""
+    if isinstance(error, Unauthorized) or (isinstance(error, RegistryError) and error.status in (401, 403)):
+        return NotFound(
+            f"pull access denied for {reference.familiar_name}, repository does not exist or may require "
+            f"'docker login': {error.message}"
+        )
+    if not isinstance(error, RegistryError):
+        return error
+    if error.status == 404 and error.message.startswith("name unknown"):
+        return NotFound(
+            f"pull access denied for {reference.familiar_name}, repository does not exist or may require "
+            "'docker login': denied: requested access to the resource is denied"
+        )
+    if error.status == 404:
+        return NotFound(f"manifest for {reference.familiar()} not found: {error.message}")
+    return Upstream(error.message)

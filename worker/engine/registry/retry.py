@@ -1,0 +1,41 @@
+"""Repeats what other people's servers have refused for the moment."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from api.errors import Upstream
+from worker.engine.registry.config import RegistryConfig
+from worker.engine.registry.responses import RegistryError
+
+T = TypeVar("T")
+log = logging.getLogger(__name__)
+_RETRY_DELAY_MAX_S = 30
+_WAIT_MAX_S = 120
+"""A registry that asks for more patience has refused: its limits last for hours."""
+_TRANSIENT = (408, 429, 500, 502, 503, 504)
+
+
+async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]) -> T:
+    """Run `work` until success, a lasting failure, or the last attempt. `answered`: whether the server ever did."""
+    delay = config.retry_delay_s
+    attempt = 1
+    while True:
+        try:
+            return await work()
+        except RegistryError as error:
+            if error.status not in _TRANSIENT or attempt == config.attempts or error.wait_s > _WAIT_MAX_S:
+                raise
+            asked_s = error.wait_s
+            log.info("registry asks for patience status=%d attempt=%d", error.status, attempt)
+        except Upstream:
+            # A registry without any answer is not asked five times: the next endpoint may be quicker.
+            if attempt == config.attempts or not answered():
+                raise
+            asked_s = 0
+        attempt += 1
+        await asyncio.sleep(max(asked_s, min(delay, _RETRY_DELAY_MAX_S)))
+        delay *= 2

@@ -1,0 +1,119 @@
+"""The secrets and configs sent by the managers: in memory alone, for as long as tasks need them."""
+
+from __future__ import annotations
+
+import asyncio
+import platform
+import posixpath
+import socket
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from api.errors import NotFound, Unavailable
+from api.types.objects import Task
+from api.types.secret import Kind, Payload
+from api.types.swarm import ContainerSpec, FileTarget
+from api.wire import templates
+from base.gotemplate import Record
+from worker.engine.containers.rootfs.secrets import HandedFile
+
+SECRETS = "/run/secrets"
+"""Directory of secrets without a path of their own. Such configs are in the root directory."""
+
+
+class Payloads:
+    """The payloads of a node."""
+
+    def __init__(self) -> None:
+        self._held: dict[str, Payload] = {}
+        self._told = asyncio.Event()
+        """Set after a manager's first complete message; before, missing payloads may still come."""
+
+    def hold(self, update: Iterable[Payload], remove: Iterable[str], *, complete: bool) -> None:
+        """Take over a manager's message. `complete`: `update` has all payloads."""
+        if complete:
+            self._held.clear()
+            self._told.set()
+        for payload_id in remove:
+            self._held.pop(payload_id, None)
+        self._held.update((payload.id, payload) for payload in update)
+
+    def forget(self) -> None:
+        """The node's agent ends: nobody needs the payloads, and another manager may send more."""
+        self._held.clear()
+        self._told.clear()
+
+    async def ready(self, task: Task) -> None:
+        """Wait for a manager's message, if the task has secrets or configs. Raises NotFound for a payload missing in
+        the swarm."""
+        if used(task.spec.container_spec):
+            await self._told.wait()
+            self.files(task)
+
+    def files(self, task: Task) -> Sequence[HandedFile]:
+        """The files for the task's container. Raises NotFound, Unavailable."""
+        wanted = used(task.spec.container_spec)
+        if wanted and not self._told.is_set():
+            raise Unavailable("no manager has sent the secrets and configs of this task yet")
+        found = []
+        for kind, payload_id, name, target in wanted:
+            payload = self._held.get(payload_id)
+            if payload is None:
+                raise NotFound(f"{kind} {name} not found")
+            data = payload.spec.data
+            if payload.spec.templating is not None:
+                data = self._filled(task, f"{kind} {name}", data, hidden=kind == "secret")
+            uid, gid = int(target.uid or 0), int(target.gid or 0)
+            found.append(HandedFile(place(kind, target), data, uid, gid, target.mode & 0o777))
+        return found
+
+    def _filled(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:
+        """A template's data for a single task. The task's other secrets and configs go by the names of their files."""
+        spec = task.spec.container_spec
+        variables = dict(entry.split("=", 1) for entry in filled(task).spec.container_spec.env if "=" in entry)
+
+        def content(wanted: Kind, name: str) -> str:
+            ids = (payload_id for kind, payload_id, _, file in used(spec) if (kind, file.name) == (wanted, name))
+            return _text(self._held[next(ids, "")].spec.data)
+
+        functions = {
+            "env": lambda name: variables.get(name, ""),
+            "secret": lambda name: content("secret", name),
+            "config": lambda name: content("config", name),
+        }
+        return templates.expand(_text(data), names_of(task), what, functions, hidden=hidden).encode(*_CODEC)
+
+
+_CODEC = ("utf-8", "surrogateescape")
+"""From any bytes to a text, and back to the same bytes."""
+
+
+def _text(data: bytes) -> str:
+    return data.decode(*_CODEC)
+
+
+def names_of(task: Task) -> Record:
+    """The values of placeholders in a task on this node."""
+    return templates.of_task(task, hostname=socket.gethostname(), architecture=platform.machine(), os="linux")
+
+
+def filled(task: Task) -> Task:
+    """The task with its placeholders filled in. Raises InvalidArgument."""
+    container = templates.container(task.spec.container_spec, names_of(task))
+    return replace(task, spec=replace(task.spec, container_spec=container))
+
+
+def used(spec: ContainerSpec) -> list[tuple[Kind, str, str, FileTarget]]:
+    """(kind, id, name, file) of each. Pure."""
+    secrets: list[tuple[Kind, str, str, FileTarget]] = [
+        ("secret", each.secret_id, each.secret_name, each.file) for each in spec.secrets if each.file is not None
+    ]
+    return secrets + [
+        ("config", each.config_id, each.config_name, each.file) for each in spec.configs if each.file is not None
+    ]
+
+
+def place(kind: Kind, target: FileTarget) -> str:
+    """The file's path in the container."""
+    return posixpath.normpath(posixpath.join(SECRETS if kind == "secret" else "/", target.name))
