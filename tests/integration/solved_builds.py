@@ -25,7 +25,9 @@ from daemon.config.settings import Config
 from daemon.engine import Engine
 from tests.unit.registry.server import RegistryServer
 from worker.engine.builder.client import Step
-from worker.engine.remotecache.manifest import Noted, Shelf
+from worker.engine.registry.interfaces import Shelf
+from worker.engine.remotecache.exporter import CacheExporter
+from worker.engine.remotecache.manifest import Noted
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 SECRET = "hardly-guessed"
@@ -194,7 +196,7 @@ async def cached(engine: Engine, home: Path) -> dict[str, Any]:
     async with RegistryServer() as registry:
         reference = f"{registry.host}/app:cache"
         built = await engine.builder.solve(BuildRequest(), Local(home))
-        await engine.registries.push_cache(reference, built.stages, None, lambda _message: None)
+        await CacheExporter(engine.registries).to_registry(reference, built.stages, None, lambda _message: None)
         for image in built.stages:
             await engine.store.remove(image)
         seen = await solved(engine, home, CACHED, cache_from=[reference])

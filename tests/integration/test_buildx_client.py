@@ -40,6 +40,7 @@ from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.images.service import ImageService
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
+from worker.engine.remotecache.importer import CacheImporter
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -347,10 +348,10 @@ async def test_a_cache_in_a_directory(buildx: Buildx, images: ImageService) -> N
         ((directory, digest),) = request.client_caches.items()
         for each in (IMAGE, OTHER):
             await images.remove(each.id, force=True, prune=True)
-        cache = await registries.read_cache(client.caches(directory), digest)
+        cache = await CacheImporter(registries).from_backend(client.caches(directory), digest)
         found.append(cache and cache.images)
         with pytest.raises(NotFound):
-            await registries.read_cache(client.caches(directory), "sha256:" + "0" * 64)
+            await CacheImporter(registries).from_backend(client.caches(directory), "sha256:" + "0" * 64)
 
     await buildx("build", "--cache-to", "type=local,dest=cache,mode=max", ".")
     await buildx("build", "--cache-from", "type=local,src=cache", ".", act=read)

@@ -17,7 +17,9 @@ from tests.unit.registry.test_caching import STEPS, silent
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache import ghaclient
 from worker.engine.remotecache.chains import Key, Link
+from worker.engine.remotecache.exporter import CacheExporter
 from worker.engine.remotecache.gha import next_key, service_of
+from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import MadeStep
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
@@ -43,25 +45,27 @@ async def test_there_and_back(
     made = [await put(host.store, image) for image in STEPS]
     key = Key("sha256:0", [[Link(Key("sha256:base"))]])
     steps = [MadeStep(key, host.store.index.images[made[0]].chains[-1], "2021-02-03T04:05:06Z")]
-    await registries.write_service_cache(settings(address), made, silent, steps)
+    await CacheExporter(registries).to_github_actions(settings(address), made, silent, steps)
     assert len(state.entries) == 4, "three layers, of which a common one goes once, and the index"
-    await registries.write_service_cache(settings(address), made, silent, steps)
+    await CacheExporter(registries).to_github_actions(settings(address), made, silent, steps)
     assert [entry.key.partition("#")[2] for entry in state.entries[3:]] == ["1", "2"], "only the index is written anew"
     for image in made:
         await host.store.remove(image)
 
     # A change's run may read the cache of main, but not write there.
-    (cache,) = await registries.fetch_service_caches(settings(address, {BRANCH: READ | WRITE, MAIN: READ}), stack)
+    (cache,) = await CacheImporter(registries).from_github_actions(
+        settings(address, {BRANCH: READ | WRITE, MAIN: READ}), stack
+    )
     assert cache.images == made
     for image in made:
         await host.store.remove(image)
     found = cache.steps.find(key)
     assert found is not None
     async with host.store.ingest() as ingestion:
-        await registries.bring(cache.steps, found, ingestion)
+        await CacheImporter(registries).fetch_layers(cache.steps, found, ingestion)
         assert ingestion.layers[-1].chain == steps[0].chain
-    assert await registries.fetch_service_caches(settings(address, {BRANCH: READ | WRITE}), stack) == []
-    assert await registries.fetch_service_caches(settings(address, scope="other"), stack) == []
+    assert await CacheImporter(registries).from_github_actions(settings(address, {BRANCH: READ | WRITE}), stack) == []
+    assert await CacheImporter(registries).from_github_actions(settings(address, scope="other"), stack) == []
 
 
 async def test_a_large_layer_goes_in_blocks(
@@ -75,10 +79,10 @@ async def test_a_large_layer_goes_in_blocks(
     monkeypatch.setattr(ghaclient, "_AT_ONCE_BYTES_MAX", 0)
     monkeypatch.setattr(ghaclient, "_BLOCK_BYTES", 50)
     made = await put(host.store, STEPS[0])
-    await registries.write_service_cache(settings(address), [made], silent)
+    await CacheExporter(registries).to_github_actions(settings(address), [made], silent)
     assert state.calls.count("PUT blocklist") == 3
     await host.store.remove(made)
-    (cache,) = await registries.fetch_service_caches(settings(address), stack)
+    (cache,) = await CacheImporter(registries).from_github_actions(settings(address), stack)
     assert cache.images == [made]
 
 
@@ -88,9 +92,9 @@ async def test_an_index_of_another_build_that_never_came(
     state, address = service
     monkeypatch.setattr(ghaclient, "_OTHERS_S", 0.0)
     made = await put(host.store, STEPS[0])
-    await registries.write_service_cache(settings(address), [made], silent)
+    await CacheExporter(registries).to_github_actions(settings(address), [made], silent)
     state.entries[-1].finished = False
-    await registries.write_service_cache(settings(address), [made], silent)
+    await CacheExporter(registries).to_github_actions(settings(address), [made], silent)
     assert state.entries[-1].key.endswith("#2")
 
 
@@ -101,7 +105,7 @@ async def test_a_service_in_trouble(
     state, address = service
     state.trouble = status
     with pytest.raises(Upstream, match=f"status {status}") as refused:
-        await registries.fetch_service_caches(settings(address), stack)
+        await CacheImporter(registries).from_github_actions(settings(address), stack)
     assert len(state.calls) == (5 if status == 503 else 1)
     assert settings(address)["token"][:20] not in refused.value.message
 
@@ -111,10 +115,10 @@ async def test_addresses_that_have_expired(
 ) -> None:
     state, address = service
     made = await put(host.store, STEPS[0])
-    await registries.write_service_cache(settings(address), [made], silent)
+    await CacheExporter(registries).to_github_actions(settings(address), [made], silent)
     state.signed_s = -1
     with pytest.raises(Upstream, match="status 403") as refused:
-        await registries.fetch_service_caches(settings(address), stack)
+        await CacheImporter(registries).from_github_actions(settings(address), stack)
     assert "sig=" not in refused.value.message
 
 

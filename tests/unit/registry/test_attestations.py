@@ -86,7 +86,7 @@ async def test_the_same_index_after_a_pull(
     await host.shut()
     store = await host.open()
     again = ImageService(store)
-    assert await copied(Registries(store, registries._config), again, registry) == index
+    assert await copied(Registries(store, registries.config), again, registry) == index
     for name in ("app", "copy"):
         await again.remove(f"{registry.host}/{name}:1", force=False, prune=True)
     assert await host.files() == (set(), set())

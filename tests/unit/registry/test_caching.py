@@ -19,6 +19,8 @@ from worker.engine.files import limits
 from worker.engine.images.manifest import Manifest
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.chains import Key, Link, Record, Result
+from worker.engine.remotecache.exporter import CacheExporter
+from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import (
     CACHE_CONFIG,
     INLINE,
@@ -52,7 +54,9 @@ async def test_there_and_back(
         MadeStep(Key(f"sha256:{number}", [[Link(base)]]), index.images[image].chains[-1], "2021-02-03T04:05:06Z")
         for number, image in enumerate(made[:2])
     ]
-    await registries.push_cache(name, made, None, silent, [*steps, MadeStep(Key("sha256:gone"), "sha256:gone", "")])
+    await CacheExporter(registries).to_registry(
+        name, made, None, silent, [*steps, MadeStep(Key("sha256:gone"), "sha256:gone", "")]
+    )
     manifest = json.loads(registry.manifests["app", "cache"][0])
     assert manifest["config"]["mediaType"] == CACHE_CONFIG
     assert len(manifest["layers"]) == 3, "a common layer goes once"
@@ -63,7 +67,7 @@ async def test_there_and_back(
     for image in made:
         await host.store.remove(image)
     registry.tokens_needed = True
-    cache = await registries.fetch_cache(name, None, silent, stack)
+    cache = await CacheImporter(registries).from_registry(name, None, silent, stack)
     assert cache is not None
     assert cache.images == made
     assert (list(index.images), index.references) == (made, {})
@@ -73,7 +77,7 @@ async def test_there_and_back(
     files = cache.steps.find(steps[1].key)
     assert files is not None
     async with host.store.ingest() as ingestion:
-        await registries.bring(cache.steps, files, ingestion)
+        await CacheImporter(registries).fetch_layers(cache.steps, files, ingestion)
         assert [layer.chain for layer in ingestion.layers][-1] == steps[1].chain
     assert registry.requests.count("GET /token repository:app:pull") == 1, "a build logs in once"
 
@@ -82,11 +86,11 @@ async def test_what_is_no_cache(
     host: Host, registries: Registries, registry: RegistryServer, stack: AsyncExitStack
 ) -> None:
     registry.add("app", "v1", STEPS[0])
-    assert await registries.fetch_cache(f"{registry.host}/app:v1", None, silent, stack) is None
+    assert await CacheImporter(registries).from_registry(f"{registry.host}/app:v1", None, silent, stack) is None
     with pytest.raises(NotFound):
-        await registries.fetch_cache(f"{registry.host}/app:absent", None, silent, stack)
+        await CacheImporter(registries).from_registry(f"{registry.host}/app:absent", None, silent, stack)
     with pytest.raises(NotFound):
-        await registries.push_cache(f"{registry.host}/app:cache", ["sha256:" + "0" * 64], None, silent)
+        await CacheExporter(registries).to_registry(f"{registry.host}/app:cache", ["sha256:" + "0" * 64], None, silent)
 
 
 def read(config: bytes) -> None:

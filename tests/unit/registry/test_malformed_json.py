@@ -17,6 +17,7 @@ from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.registry.search import search
 from worker.engine.remotecache.gha import service_of
+from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import INLINE, read_config, steps_within
 
 DEPTH = 20_000
@@ -85,7 +86,7 @@ async def test_cache_service_response(registries: Registries, stack: AsyncExitSt
     async with TestServer(app) as server:
         settings = {"url_v2": str(server.make_url("/")), "token": token({"main": READ}), "version": "2"}
         with pytest.raises(Upstream, match="nested too deeply"):
-            await registries.fetch_service_caches(settings, stack)
+            await CacheImporter(registries).from_github_actions(settings, stack)
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Protocol
 
 from api.types.auth import AuthConfig
-from worker.engine.remotecache.manifest import Noted, Shelf
+from worker.engine.registry.interfaces import Shelf
+from worker.engine.remotecache.manifest import Noted
 
 
 class Step(Protocol):

@@ -37,6 +37,7 @@ from worker.engine.builder.steps.runner import Runner
 from worker.engine.images import reference as references
 from worker.engine.images.platforms import HOST, Platform, for_host, parse_platform, wanted_platform
 from worker.engine.images.progress import Report, silent
+from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import BuildCache, KnownSteps, steps_within
 
 EPOCH = "SOURCE_DATE_EPOCH"
@@ -240,14 +241,16 @@ class _Sources:
                 client.warn(f"no cache from {name}: {error.message}")
         for directory, digest in request.client_caches.items():
             try:
-                if not await self._take(self._tools.registries.read_cache(client.caches(directory), digest)):
+                if not await self._take(
+                    CacheImporter(self._tools.registries).from_backend(client.caches(directory), digest)
+                ):
                     raise InvalidArgument("that is no build cache")
             except ShoalError as error:
                 client.warn(f"no cache from {directory}: {error.message}")
         for settings in request.service_caches:
             try:
                 before = set(self._tools.store.index.images)
-                for cache in await self._tools.registries.fetch_service_caches(settings, self._stack):
+                for cache in await CacheImporter(self._tools.registries).from_github_actions(settings, self._stack):
                     self._add(cache, before)
             except ShoalError as error:
                 client.warn(f"no cache from GitHub's cache service: {error.message}")
@@ -264,7 +267,7 @@ class _Sources:
     async def _pull(self, name: str, client: Client) -> None:
         registries = self._tools.registries
         login = await client.login(references.parse(name).tagged().domain)
-        if not await self._take(registries.fetch_cache(name, login, silent, self._stack)):
+        if not await self._take(CacheImporter(registries).from_registry(name, login, silent, self._stack)):
             await self._use(await registries.pull(name, login, silent))
 
     async def _use(self, image: str) -> None:

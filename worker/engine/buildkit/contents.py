@@ -12,7 +12,7 @@ from api.errors import NotFound, Upstream
 from api.wire.protobuf import Message
 from worker.engine.buildkit.grpcclient import Call
 from worker.engine.buildkit.session import Session
-from worker.engine.remotecache.manifest import Reader
+from worker.engine.registry.interfaces import Reader
 
 T = TypeVar("T")
 _SERVICE: Final = "/containerd.services.content.v1.Content"

@@ -38,7 +38,8 @@ from worker.engine.buildkit.session_messages import (
 from worker.engine.buildkit.sshforward import serve_agent
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.images.reference import DEFAULT_DOMAIN
-from worker.engine.remotecache.manifest import Noted, Shelf
+from worker.engine.registry.interfaces import Shelf
+from worker.engine.remotecache.manifest import Noted
 
 FILES = "/moby.filesync.v1.FileSync/DiffCopy"
 SECRET = "/moby.buildkit.secrets.v1.Secrets/GetSecret"

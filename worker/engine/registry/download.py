@@ -21,8 +21,8 @@ from worker.engine.images.model import LayerRecord
 from worker.engine.images.progress import Report, state, step
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
+from worker.engine.registry.interfaces import Blobs, Reader
 from worker.engine.registry.responses import RegistryError
-from worker.engine.remotecache.manifest import Blobs, Reader
 
 _PROGRESS_INTERVAL_S = 0.1
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
 from functools import partial
 from typing import TypeVar
 
@@ -27,7 +26,7 @@ from worker.engine.images.manifest import (
 )
 from worker.engine.images.model import ImageConfig, parse_config, platform_of
 from worker.engine.images.platforms import HOST, Platform, mismatch
-from worker.engine.images.progress import Report, silent
+from worker.engine.images.progress import Report
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.client import Repository
@@ -35,25 +34,13 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.documents import Indexed, keep_documents
 from worker.engine.registry.download import LayerFetcher
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.interfaces import Blobs, Shelf
 from worker.engine.registry.responses import explain
-from worker.engine.remotecache.manifest import (
-    Blobs,
-    BuildCache,
-    CacheConfig,
-    KnownFiles,
-    KnownSteps,
-    Shelf,
-    config_of,
-    images_of,
-    manifest_of,
-    read_config,
-    steps_of,
-)
 
 T = TypeVar("T")
 
 
-class _Found(msgspec.Struct, frozen=True):
+class ResolvedImage(msgspec.Struct, frozen=True):
     """The registry's answer about an image."""
 
     manifest: Manifest
@@ -76,7 +63,7 @@ class Puller:
         self._store = store
         self._config = config
         self._artifact = artifact
-        self._fetcher = LayerFetcher(store, config)
+        self.fetcher = LayerFetcher(store, config)
 
     async def pull(
         self,
@@ -123,20 +110,6 @@ class Puller:
         assert refused is not None, "there is always an endpoint"
         raise refused
 
-    async def pull_cache(
-        self, reference: Reference, auth: AuthConfig | None, report: Report, stack: AsyncExitStack
-    ) -> BuildCache | None:
-        """A build cache; None if the reference is none. Raises as `pull` does.
-
-        `stack`: keeps the session with the registry, by which `bring` gets the layers of steps.
-        """
-
-        async def read(opened: Callable[[], Repository]) -> BuildCache | None:
-            repository = await stack.enter_async_context(opened())
-            return await self.read_cache(repository, reference.digest or reference.tag, report)
-
-        return await self._at_any_endpoint(reference, auth, read)
-
     async def look(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
         """The configuration of an image, and its digest, without its layers. Raises as `pull` does."""
 
@@ -145,11 +118,12 @@ class Puller:
                 found = await self._find(repository, reference.digest or reference.tag, platform)
                 return found.image, found.digest
 
-        return await self._at_any_endpoint(reference, auth, ask)
+        return await self.at_any_endpoint(reference, auth, ask)
 
-    async def _at_any_endpoint(
+    async def at_any_endpoint(
         self, reference: Reference, auth: AuthConfig | None, ask: Callable[[Callable[[], Repository]], Awaitable[T]]
     ) -> T:
+        """Call `ask` for one endpoint of the registry after the other, until it succeeds."""
         refused: ShoalError | None = None
         for endpoint in await endpoints(reference, self._config):
             try:
@@ -159,52 +133,19 @@ class Puller:
         assert refused is not None, "there is always an endpoint"
         raise refused
 
-    async def read_cache(self, shelf: Shelf, reference: str, report: Report) -> BuildCache | None:
-        """See `pull_cache`. Images are brought here, and layers of steps when `bring` asks for them. `reference`: the
-        manifest's tag or digest."""
-        raw, media_type, digest = await shelf.manifest(reference)
-        manifest = parse_manifest(raw, media_type)
-        about = config_of(manifest)
-        if about is None:
-            return None
-        config = read_config(await shelf.small_blob(about.digest, limits.CONFIG_MAX))
-        return await self._take_cache(shelf, manifest, config, digest, report)
-
-    async def read_index(self, blobs: Blobs, raw: bytes, report: Report) -> BuildCache:
-        """A build cache without a manifest (`caching.index`). Raises as `pull` does."""
-        config = read_config(raw)
-        return await self._take_cache(blobs, manifest_of(config), config, "", report)
-
-    async def _take_cache(
-        self, blobs: Blobs, manifest: Manifest, config: CacheConfig, digest: str, report: Report
-    ) -> BuildCache:
-        images = [_found(own, image, digest) for image, own in images_of(manifest, config)]
-        for found in images:
-            await self._take(blobs, found, report)
-        return BuildCache([found.image_id for found in images], steps_of(manifest, config, blobs))
-
     async def read_image(self, shelf: Shelf, digest: str, platform: Platform, report: Report) -> str:
         """Bring an image here that gets no name; returns its id. `digest`: that of its index or manifest. Raises
         NotFound, InvalidArgument, Upstream."""
         found = await self._find(shelf, digest, platform)
-        await self._take(shelf, found, report)
+        await self.store_unnamed(shelf, found, report)
         return found.image_id
 
-    async def _take(self, shelf: Blobs, found: _Found, report: Report) -> None:
+    async def store_unnamed(self, shelf: Blobs, found: ResolvedImage, report: Report) -> None:
+        """Download an image and register it without a name, unless it is here already."""
         if found.image_id not in self._store.index.images:
             async with self._store.ingest() as ingestion:
-                await self._fetcher.fetch(shelf, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report)
+                await self.fetcher.fetch(shelf, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report)
                 await ingestion.register(found.config, brought=True, later=True)
-
-    async def bring(self, steps: KnownSteps, files: KnownFiles, ingestion: Ingestion) -> None:
-        """Get the layers of a step into an ingestion. Raises NotFound, InvalidArgument, Upstream."""
-        if all(ingestion.known_layer(layer.diff_id) for layer in files.layers):
-            return
-        ingestion.layers.clear()
-        blobs = [layer.blob for layer in files.layers if layer.blob is not None]
-        if steps.blobs is None or len(blobs) < len(files.layers) or not all(each.diff_id for each in files.layers):
-            raise NotFound("a layer of the build cache is gone")
-        await self._fetcher.fetch(steps.blobs, ingestion, blobs, [layer.diff_id for layer in files.layers], silent)
 
     @staticmethod
     def _worse(before: ShoalError | None, now: ShoalError) -> ShoalError:
@@ -240,7 +181,7 @@ class Puller:
         known = digest and image in index.images_of(str(reference.with_digest(digest)))
         return (image, digest) if known and image in index.images_of(str(reference)) else None
 
-    async def _find(self, shelf: Shelf, reference: str, platform: Platform = HOST) -> _Found:
+    async def _find(self, shelf: Shelf, reference: str, platform: Platform = HOST) -> ResolvedImage:
         """`reference`: a tag or digest."""
         raw, media_type, digest = await shelf.manifest(reference)
         manifest = parse_manifest(raw, media_type)
@@ -260,10 +201,10 @@ class Puller:
         if manifest.config.size > limits.CONFIG_MAX:
             raise InvalidArgument(f"image configuration is larger than {limits.CONFIG_MAX} bytes")
         config = await shelf.small_blob(manifest.config.digest, limits.CONFIG_MAX)
-        return replace(_found(manifest, config, digest, where, artifact=bool(self._artifact)), index=index)
+        return replace(resolved_image(manifest, config, digest, where, artifact=bool(self._artifact)), index=index)
 
     async def _fetch(
-        self, repository: Repository, reference: Reference, found: _Found, report: Report, *, named: bool
+        self, repository: Repository, reference: Reference, found: ResolvedImage, report: Report, *, named: bool
     ) -> str:
         self._begin(reference, report)
         index = self._store.index
@@ -276,7 +217,7 @@ class Puller:
             async with self._store.ingest() as ingestion:
                 documents: Sequence[str] = ()
                 if self._artifact:
-                    await self._fetcher.fetch_in_turn(repository, ingestion, found.manifest.layers, report)
+                    await self.fetcher.fetch_in_turn(repository, ingestion, found.manifest.layers, report)
                 else:
                     documents = await self._with_documents(
                         repository, ingestion, found, report, named=named, told=known is None
@@ -297,10 +238,17 @@ class Puller:
         return self._finish(reference, found.image_id, found.digest, outcome, report)
 
     async def _with_documents(
-        self, repository: Repository, ingestion: Ingestion, found: _Found, report: Report, *, named: bool, told: bool
+        self,
+        repository: Repository,
+        ingestion: Ingestion,
+        found: ResolvedImage,
+        report: Report,
+        *,
+        named: bool,
+        told: bool,
     ) -> Sequence[str]:
         """Get the layers and, for a name, the documents that go along with it; returns the documents."""
-        layers = self._fetcher.fetch(
+        layers = self.fetcher.fetch(
             repository, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report, told=told
         )
         if found.index is None or not named:
@@ -324,10 +272,12 @@ class Puller:
         return image
 
 
-def _found(manifest: Manifest, config: bytes, digest: str, where: str = "", *, artifact: bool = False) -> _Found:
+def resolved_image(
+    manifest: Manifest, config: bytes, digest: str, where: str = "", *, artifact: bool = False
+) -> ResolvedImage:
     """Raises InvalidArgument."""
     assert manifest.config is not None, "an index has no layers"
     image = parse_config(config)
     if not artifact and len(image.rootfs.diff_ids) != len(manifest.layers):
         raise InvalidArgument("invalid image: manifest and configuration name different numbers of layers")
-    return _Found(manifest, config, image, manifest.config.digest, digest, where)
+    return ResolvedImage(manifest, config, image, manifest.config.digest, digest, where)

@@ -36,9 +36,8 @@ from worker.engine.images.store import ImageStore
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.interfaces import Blobs, Shelf
 from worker.engine.registry.responses import RegistryError
-from worker.engine.remotecache import manifest as cache_manifest
-from worker.engine.remotecache.manifest import CACHE_CONFIG, DIFF_ID, Blobs, MadeStep, Shelf, artifact
 
 T = TypeVar("T")
 _PROGRESS_INTERVAL_S = 0.1
@@ -146,7 +145,7 @@ class Pusher:
                 await repository.put_manifest(digest, written, media_type)
             return Descriptor(mediaType=media_type, digest=digest, size=len(written))
 
-        return await self._to_registry(reference, auth, send)
+        return await self.to_registry(reference, auth, send)
 
     async def write_images(
         self, shelf: Shelf, behind: Behind, references: Sequence[Reference], report: Report
@@ -188,61 +187,11 @@ class Pusher:
         """Push the manifest of an image's statements; returns its entry in the index."""
         for digest, raw in more.blobs.items():
             if not await repository.has_blob(digest):
-                await repository.upload(digest, len(raw), partial(_once, raw))
+                await repository.upload(digest, len(raw), partial(single_chunk, raw))
         await repository.put_manifest(more.entry["digest"], more.manifest, manifest.OCI_MANIFEST)
         return more.entry
 
-    async def push_cache(
-        self,
-        reference: Reference,
-        images: Sequence[str],
-        auth: AuthConfig | None,
-        report: Report,
-        steps: Sequence[MadeStep] = (),
-    ) -> None:
-        """Push images as a build cache, which gets no name here; see `write_cache`. Raises the errors of `push`."""
-
-        async def send(repository: Repository, pins: Ingestion) -> None:
-            await repository.check()
-            await self.write_cache(repository, pins, images, report, steps, reference)
-
-        await self._to_registry(reference, auth, send)
-
-    async def write_cache(
-        self,
-        shelf: Shelf,
-        pins: Ingestion,
-        images: Sequence[str],
-        report: Report,
-        steps: Sequence[MadeStep] = (),
-        reference: Reference | None = None,
-    ) -> Descriptor:
-        """Write images as a build cache; returns its manifest.
-
-        Args:
-            steps: those whose layers are in the images can be found by themselves.
-            reference: the cache's, in a registry.
-        """
-        layers, documents = await self._cached(shelf, pins, images, report, reference)
-        raw, described = artifact(layers, documents, steps)
-        digest = f"sha256:{hashlib.sha256(raw).hexdigest()}"
-        if not await shelf.has_blob(digest):
-            await shelf.upload(digest, len(raw), lambda: _once(raw))
-        config = {"mediaType": CACHE_CONFIG, "digest": digest, "size": len(raw)}
-        kind = manifest.OCI_MANIFEST
-        written = msgspec.json.encode({"schemaVersion": 2, "mediaType": kind, "config": config, "layers": described})
-        digest = await shelf.put_manifest(reference.tag if reference is not None else "", written, kind)
-        return Descriptor(mediaType=kind, digest=digest, size=len(written))
-
-    async def write_index(
-        self, blobs: Blobs, pins: Ingestion, images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
-    ) -> bytes:
-        """Write the layers of a build cache where no manifests are; returns the index, which is yet to be written. For
-        the arguments see `write_cache`."""
-        layers, documents = await self._cached(blobs, pins, images, report)
-        return cache_manifest.index(layers, documents, steps)
-
-    async def _cached(
+    async def write_layers(
         self,
         blobs: Blobs,
         pins: Ingestion,
@@ -264,15 +213,15 @@ class Pusher:
                 mediaType=_OCI_LAYERS[blob.format],
                 digest=blob.digest,
                 size=blob.size,
-                annotations={DIFF_ID: layer.diff_id},
             )
-            for (chain, layer), blob in zip(chains.items(), written, strict=True)
+            for chain, blob in zip(chains, written, strict=True)
         }
         return layers, [(await self._store.config_bytes(image), index.images[image].chains) for image in images]
 
-    async def _to_registry(
+    async def to_registry(
         self, reference: Reference, auth: AuthConfig | None, send: Callable[[Repository, Ingestion], Awaitable[T]]
     ) -> T:
+        """Call `send` with a session that may push, at the first endpoint that can be reached."""
         refused: ShoalError | None = None
         for endpoint in await endpoints(reference, self._config):
             if endpoint.mirror:
@@ -313,7 +262,7 @@ class Pusher:
             report(refers_to(reference))
         blobs = await self._layers(repository, pins, layers, reference, report)
         if not await repository.has_blob(image):
-            await repository.upload(image, len(raw), lambda: _once(raw))
+            await repository.upload(image, len(raw), lambda: single_chunk(raw))
         if came is not None and came.names([(blob.digest, blob.size) for blob in blobs]):
             return came.raw, came.kind
         return _manifest(image, len(raw), blobs, self._artifact, oci=oci)
@@ -431,7 +380,7 @@ def _elsewhere(index: Index, layer: LayerRecord, reference: Reference) -> str:
     return ""
 
 
-async def _once(data: bytes) -> AsyncIterator[bytes]:
+async def single_chunk(data: bytes) -> AsyncIterator[bytes]:
     yield data
 
 

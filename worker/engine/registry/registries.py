@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
 
 from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
@@ -12,7 +11,6 @@ from api.types.image import SearchResult
 from base.histogram import LONG_S, Durations
 from worker.engine.images import reference as image_reference
 from worker.engine.images.attestationstore import Behind
-from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import ImageConfig
 from worker.engine.images.platforms import Platform, wanted_platform
@@ -21,13 +19,11 @@ from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.distribution import distribution
+from worker.engine.registry.interfaces import Shelf
 from worker.engine.registry.login import log_in
 from worker.engine.registry.pull import Puller
 from worker.engine.registry.push import Pusher, refers_to
 from worker.engine.registry.search import search
-from worker.engine.remotecache.gha import service_of
-from worker.engine.remotecache.ghaclient import open_cache
-from worker.engine.remotecache.manifest import BuildCache, KnownFiles, KnownSteps, MadeStep, Shelf
 
 
 class Registries:
@@ -35,10 +31,10 @@ class Registries:
 
     def __init__(self, store: ImageStore, config: RegistryConfig) -> None:
         self.pulls = Durations(LONG_S)
-        self._store = store
-        self._config = config
-        self._puller = Puller(store, config)
-        self._pusher = Pusher(store, config)
+        self.store = store
+        self.config = config
+        self.puller = Puller(store, config)
+        self.pusher = Pusher(store, config)
 
     async def pull(
         self,
@@ -63,68 +59,17 @@ class Registries:
         An image that is for a single platform is taken, whatever that is. Raises the errors of `pull`.
         """
         with self.pulls.timed():
-            return await self._puller.pull(
+            return await self.puller.pull(
                 image_reference.parse(reference).tagged(), auth, progress, platform, named=False
             )
 
     async def look(self, reference: str, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
         """See `Puller.look`."""
-        return await self._puller.look(image_reference.parse(reference).tagged(), auth, platform)
-
-    async def fetch_cache(
-        self, reference: str, auth: AuthConfig | None, progress: Report, stack: AsyncExitStack
-    ) -> BuildCache | None:
-        """See `Puller.pull_cache`."""
-        with self.pulls.timed():
-            return await self._puller.pull_cache(image_reference.parse(reference).tagged(), auth, progress, stack)
-
-    async def read_cache(self, shelf: Shelf, digest: str) -> BuildCache | None:
-        """A build cache outside of registries; see `Puller.pull_cache`."""
-        return await self._puller.read_cache(shelf, digest, silent)
+        return await self.puller.look(image_reference.parse(reference).tagged(), auth, platform)
 
     async def read_image(self, shelf: Shelf, digest: str, platform: Platform, report: Report) -> str:
         """An image outside of registries; see `Puller.read_image`."""
-        return await self._puller.read_image(shelf, digest, platform, report)
-
-    async def bring(self, steps: KnownSteps, files: KnownFiles, ingestion: Ingestion) -> None:
-        """See `Puller.bring`."""
-        await self._puller.bring(steps, files, ingestion)
-
-    async def write_cache(
-        self, shelf: Shelf, images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
-    ) -> Descriptor:
-        """Write a build cache outside of registries; see `Pusher.write_cache`."""
-        async with self._store.ingest() as pins:
-            return await self._pusher.write_cache(shelf, pins, images, report, steps)
-
-    async def fetch_service_caches(self, settings: Mapping[str, str], stack: AsyncExitStack) -> list[BuildCache]:
-        """The caches of all branches that a workflow's run may read in GitHub's cache service.
-
-        `settings`: the client's, see `actions.service_of`. `stack`: see `Puller.pull_cache`. Raises: InvalidArgument,
-        NotSupported, Upstream.
-        """
-        with self.pulls.timed():
-            cache = await stack.enter_async_context(open_cache(service_of(settings), self._config))
-            return [await self._puller.read_index(cache, index, silent) for index in await cache.indexes()]
-
-    async def write_service_cache(
-        self, settings: Mapping[str, str], images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
-    ) -> None:
-        """Write a build cache to GitHub's cache service; see `Pusher.write_index`. Raises the errors of
-        `fetch_service_caches`."""
-        async with open_cache(service_of(settings), self._config) as cache, self._store.ingest() as pins:
-            await cache.put_index(await self._pusher.write_index(cache, pins, images, report, steps))
-
-    async def push_cache(
-        self,
-        reference: str,
-        images: Sequence[str],
-        auth: AuthConfig | None,
-        report: Report,
-        steps: Sequence[MadeStep] = (),
-    ) -> None:
-        """See `Pusher.push_cache`."""
-        await self._pusher.push_cache(image_reference.parse(reference).tagged(), images, auth, report, steps)
+        return await self.puller.read_image(shelf, digest, platform, report)
 
     async def pull_tags(self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = "") -> None:
         """ "Create an image" by pulling. Without a tag or digest anywhere, all tags of the repository are pulled."""
@@ -132,7 +77,7 @@ class Registries:
         if tag or reference.tag or reference.digest:
             await self._pull(image_reference.combine(name, tag), auth, report, wanted)
             return
-        tags = await self._puller.tags(reference, auth)
+        tags = await self.puller.tags(reference, auth)
         if not tags:
             raise NotFound(f"no tags in repository {reference.familiar_name}")
         for each in tags:
@@ -142,7 +87,7 @@ class Registries:
         self, reference: Reference, auth: AuthConfig | None, report: Report, platform: Platform | None
     ) -> str:
         with self.pulls.timed():
-            return await self._puller.pull(reference, auth, report, platform)
+            return await self.puller.pull(reference, auth, report, platform)
 
     async def push(
         self,
@@ -166,21 +111,21 @@ class Registries:
         if told:
             report(refers_to(reference))
         if tag or reference.tag:
-            await self._pusher.push(image_reference.combine(name, tag), auth, report, told=told, platform=platform)
+            await self.pusher.push(image_reference.combine(name, tag), auth, report, told=told, platform=platform)
             return
-        tags = self._store.index.tags_of(reference)
+        tags = self.store.index.tags_of(reference)
         if not tags:
             raise NotFound(f"An image does not exist locally with the tag: {reference.familiar_name}")
         for number, one in enumerate(tags):
-            await self._pusher.push(one, auth, report, told=told or number > 0, platform=platform)
+            await self.pusher.push(one, auth, report, told=told or number > 0, platform=platform)
 
     async def push_index(self, name: str, auth: AuthConfig | None, report: Report) -> Descriptor:
         """Push a name as an index; see `Pusher.push_index`."""
-        return await self._pusher.push_index(image_reference.parse(name).tagged(), auth, report)
+        return await self.pusher.push_index(image_reference.parse(name).tagged(), auth, report)
 
     async def write_images(self, shelf: Shelf, behind: Behind, references: Sequence[str], report: Report) -> Descriptor:
         """See `Pusher.write_images`."""
-        return await self._pusher.write_images(
+        return await self.pusher.write_images(
             shelf, behind, [image_reference.parse(each) for each in references], report
         )
 
@@ -188,18 +133,18 @@ class Registries:
         self, repository: str, behind: Behind, auth: AuthConfig | None, report: Report
     ) -> Descriptor:
         """See `Pusher.push_by_digest`."""
-        return await self._pusher.push_by_digest(image_reference.parse(repository), behind, auth, report)
+        return await self.pusher.push_by_digest(image_reference.parse(repository), behind, auth, report)
 
     async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution:
         """ "Get image information from the registry"; see `distribution.distribution`."""
-        return await distribution(image_reference.parse(name).tagged(), auth, self._config)
+        return await distribution(image_reference.parse(name).tagged(), auth, self.config)
 
     async def search(
         self, term: str, limit: int, filters: Mapping[str, Sequence[str]], auth: AuthConfig | None = None
     ) -> Sequence[SearchResult]:
         """ "Search images"; see `search.search`."""
-        return await search(term, limit, filters, auth, self._config)
+        return await search(term, limit, filters, auth, self.config)
 
     async def log_in(self, auth: AuthConfig) -> str:
         """ "Check auth configuration"; see `login.log_in`."""
-        return await log_in(auth, self._config)
+        return await log_in(auth, self.config)

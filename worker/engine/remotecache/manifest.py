@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
-from typing import Any, Protocol, TypeVar
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -20,6 +19,7 @@ from worker.engine.images import reference as references
 from worker.engine.images.manifest import OCI_CONFIG, Descriptor, Manifest
 from worker.engine.images.model import RootFS
 from worker.engine.registry.decoding import decode_json
+from worker.engine.registry.interfaces import Blobs
 from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, written
 
 T = TypeVar("T")
@@ -28,34 +28,6 @@ INLINE = "moby.buildkit.cache.v0"
 """The field of an image's configuration with the records of its steps."""
 DIFF_ID = "containerd.io/uncompressed"
 """The annotation without which BuildKit takes no layer."""
-
-
-class Reader(Protocol):
-    async def read(self, n: int = -1) -> bytes: ...
-
-
-class Blobs(Protocol):
-    """A place for the layers of caches, such as GitHub's cache service (`actionscache.ActionsCache`)."""
-
-    def open_blob(self, digest: str, offset: int) -> AbstractAsyncContextManager[tuple[Reader, int]]: ...
-
-    async def has_blob(self, digest: str) -> bool: ...
-
-    async def upload(
-        self, digest: str, size: int, content: Callable[[], AsyncIterator[bytes]], elsewhere: str = ""
-    ) -> bool: ...
-
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T: ...
-
-
-class Shelf(Blobs, Protocol):
-    """A place for whole caches: a registry's repository (`client.Repository`), or a directory of a build's client."""
-
-    async def manifest(self, reference: str) -> tuple[bytes, str, str]: ...
-
-    async def small_blob(self, digest: str, size_max: int) -> bytes: ...
-
-    async def put_manifest(self, tag: str, raw: bytes, media_type: str) -> str: ...
 
 
 class AboutLayer(msgspec.Struct, omit_defaults=True, rename="camel"):

@@ -27,6 +27,7 @@ from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import HOST, Platform
 from worker.engine.images.progress import Report
 from worker.engine.interfaces import ImageView
+from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import MadeStep
 
 
@@ -171,7 +172,7 @@ class Layering:
             try:
                 known = next((each for key in files.keys if (each := steps.find(key)) is not None), None)
                 if known is not None:
-                    bring = partial(tools.registries.bring, steps, known)
+                    bring = partial(CacheImporter(tools.registries).fetch_layers, steps, known)
                     image = await tools.committer.adopt(self._wish(command, container_config), known, bring)
                     if image is not None:
                         return image

@@ -35,6 +35,7 @@ from worker.engine.images.progress import Message, Report
 from worker.engine.images.reference import Reference
 from worker.engine.images.service import ImageService
 from worker.engine.registry.registries import Registries
+from worker.engine.remotecache.exporter import CacheExporter
 from worker.engine.remotecache.gha import service_of
 from worker.engine.remotecache.manifest import MadeStep, with_steps
 
@@ -144,11 +145,13 @@ class Exporting:
                 return await self._write_cache(images, steps, entry.attributes["dest"])
             if entry.type == _SERVICE:
                 with self._progress.begin("exporting to GitHub Actions Cache"):
-                    await self._registries.write_service_cache(entry.attributes, images, lambda _message: None, steps)
+                    await CacheExporter(self._registries).to_github_actions(
+                        entry.attributes, images, lambda _message: None, steps
+                    )
                 return {}
             reference = image_reference.parse(entry.attributes["ref"]).tagged()
             async with self._pushing(reference, "exporting cache to registry") as (auth, told):
-                await self._registries.push_cache(str(reference), images, auth, told, steps)
+                await CacheExporter(self._registries).to_registry(str(reference), images, auth, told, steps)
         except ShoalError as error:
             if not _truth(entry.attributes, "ignore-error"):
                 raise
@@ -160,7 +163,7 @@ class Exporting:
         """The client adds the manifest to the directory's index."""
         with self._progress.begin("exporting cache to client directory"):
             shelf = Contents(self._session, directory)
-            made = await self._registries.write_cache(shelf, images, lambda _message: None, steps)
+            made = await CacheExporter(self._registries).to_backend(shelf, images, lambda _message: None, steps)
         about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
