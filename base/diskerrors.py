@@ -15,7 +15,7 @@ _FAILS = {*_FULL, errno.EROFS, errno.EIO}
 _PATH_TYPES = (str, bytes, os.PathLike)
 _SQLITE_FAILS = {sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN}
 
-NO_ROOM: Final = "no space left on"
+NO_SPACE: Final = "no space left on"
 """Words in every message about a full disk. Managers know a full node by them."""
 
 _home = Path("/")
@@ -41,31 +41,31 @@ def refuses(directory: Path, size: int) -> str:
             os.posix_fallocate(file.fileno(), 0, size)
             os.fsync(file.fileno())
     except OSError as error:
-        return told(error)
+        return describe(error)
     return ""
 
 
-def told(error: BaseException) -> str:
+def describe(error: BaseException) -> str:
     """A sentence for an error that `fails` accepts. The sentence names the directory and its free room."""
     named = getattr(error, "filename", None)
     path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _home
     if not path.is_absolute() or path.is_relative_to(_home):
         path = _home
     try:
-        room = os.statvfs(path if path.exists() else path.parent)
+        usage = os.statvfs(path if path.exists() else path.parent)
     except OSError as other:
         return f"the disk of {path} fails: {other.strerror}"
-    if room.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
+    if usage.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
         return f"the disk of {path} is read-only"
-    free, size = room.f_bavail * room.f_frsize, room.f_blocks * room.f_frsize
+    free, size = usage.f_bavail * usage.f_frsize, usage.f_blocks * usage.f_frsize
     if getattr(error, "errno", 0) in _FULL or _code(error) == sqlite3.SQLITE_FULL or free == 0:
-        if free and not room.f_favail:
-            return f"{NO_ROOM} {path} (no file can be added: all {room.f_files} inodes are in use)"
+        if free and not usage.f_favail:
+            return f"{NO_SPACE} {path} (no file can be added: all {usage.f_files} inodes are in use)"
         unit, name = (1e9, "GB") if size >= 1e9 else (1e6, "MB")
         left = f"{round(free / unit, 1):g} of {round(size / unit, 1):g} {name} free"
         needed = getattr(error, "needed", 0)
         more = f", {round(needed / unit, 1):g} {name} needed" if needed else ""
-        return f"{NO_ROOM} {path} ({left}{more}, see docker system df)"
+        return f"{NO_SPACE} {path} ({left}{more}, see docker system df)"
     return f"the disk of {path} fails: {getattr(error, 'strerror', None) or error}"
 
 
@@ -74,7 +74,7 @@ def explained(message: str, cause: BaseException | None) -> str:
     `[Errno 2] text: 'path'` of any other OSError by `path: text`."""
     for error in _chain(cause):
         if fails(error) and str(error) in message:
-            return message.replace(str(error), told(error))
+            return message.replace(str(error), describe(error))
     for error in _chain(cause):
         if isinstance(error, OSError) and error.strerror and str(error).startswith("[Errno "):
             paths = [os.fsdecode(each) for each in (error.filename, error.filename2) if isinstance(each, _PATH_TYPES)]

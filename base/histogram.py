@@ -13,7 +13,7 @@ LONG_S = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0)
 """For work of up to several minutes."""
 
 
-class Durations:
+class DurationHistogram:
     """The durations of a single kind of work, owned by the worker."""
 
     def __init__(self, bounds_s: tuple[float, ...] = BOUNDS_S) -> None:

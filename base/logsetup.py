@@ -56,14 +56,14 @@ class _Json(logging.Formatter):
     """Objects with the members that dockerd's log has."""
 
     def format(self, record: logging.LogRecord) -> str:
-        told = {
+        fields = {
             "level": record.levelname.lower().replace("critical", "fatal"),
             "msg": f"{record.name} {record.getMessage()}{getattr(record, 'context', '')}",
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(),
         }
         if record.exc_info:
-            told["error"] = self.formatException(record.exc_info)
-        return json.dumps(told)
+            fields["error"] = self.formatException(record.exc_info)
+        return json.dumps(fields)
 
 
 def set_up(level: str, form: str = "text") -> None:

@@ -17,14 +17,14 @@ from base.atomicfile import write_durably
 log = logging.getLogger(__name__)
 
 
-class Twice(NamedTuple):
+class MirroredFile(NamedTuple):
     """The paths of the two copies."""
 
     first: Path
     second: Path
 
     @classmethod
-    def beside(cls, directory: Path, name: str) -> Twice:
+    def beside(cls, directory: Path, name: str) -> MirroredFile:
         """The second copy lies in a directory of its own beside the first copy's directory, which may be lost as a
         whole."""
         return cls(directory / name, directory.with_name(f"{directory.name}.copy") / name)
@@ -45,15 +45,15 @@ class Twice(NamedTuple):
         for path in self:
             write_durably(path, content, mode)
 
-    def mend(self, content: bytes, mode: int = 0o600, *, keep: bool = True) -> None:
+    def repair(self, content: bytes, mode: int = 0o600, *, keep: bool = True) -> None:
         """Give both copies the good content. A bad first copy is set aside, unless it is a secret (`keep=False`), which
         must not lie about. A full disk is no obstacle: a good copy exists."""
         try:
-            self._mend(content, mode, keep=keep)
+            self._repair(content, mode, keep=keep)
         except OSError as error:
             log.warning("a file can't be kept twice now file=%s reason=%s", self.first, error)
 
-    def _mend(self, content: bytes, mode: int, *, keep: bool) -> None:
+    def _repair(self, content: bytes, mode: int, *, keep: bool) -> None:
         before = _read(self.first)
         if before != content:
             aside = set_aside(self.first).name if keep and before else "nothing"

@@ -61,10 +61,10 @@ class Pool:
                 except BaseException as error:  # noqa: BLE001 - handed to the caller, whatever the error is
                     failure = error
             with contextlib.suppress(RuntimeError):  # the loop is closed, and nobody waits
-                future.get_loop().call_soon_threadsafe(self._tell, future, result, failure)
+                future.get_loop().call_soon_threadsafe(self._deliver, future, result, failure)
             del job, future, call, result, failure  # a waiting thread holds nothing
 
-    def _tell(self, future: asyncio.Future[Any], result: Any, failure: BaseException | None) -> None:
+    def _deliver(self, future: asyncio.Future[Any], result: Any, failure: BaseException | None) -> None:
         self._open -= 1
         if future.done():
             return

@@ -21,7 +21,7 @@ def inherited() -> int:
     return _inherited or resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def use(pid: int) -> tuple[int, int]:
+def usage(pid: int) -> tuple[int, int]:
     """The open files of a process, and its limit; zeros for a process that is gone."""
     try:
         return len(os.listdir(f"/proc/{pid}/fd")), _limit(Path(f"/proc/{pid}/limits").read_text())

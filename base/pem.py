@@ -43,17 +43,17 @@ def read(path: Path, kind: str) -> bytes:
 def _block(content: bytes, match: re.Match[bytes]) -> bytes:
     label = match[1].decode()
     number = content.count(b"\n", 0, match.start()) + 1
-    place = f"line {number}"
+    position = f"line {number}"
     lines = [line.strip() for line in match[2].strip().split(b"\n")]
     if not match[0].endswith(b"-----"):
-        raise ValueError(f'{place}: "-----BEGIN {label}-----" has no end')
+        raise ValueError(f'{position}: "-----BEGIN {label}-----" has no end')
     if label.startswith("ENCRYPTED") or any(line.startswith(b"Proc-Type:") and b"ENCRYPTED" in line for line in lines):
-        raise ValueError(f"{place}: the private key is encrypted, and a daemon has nobody to ask for its passphrase")
+        raise ValueError(f"{position}: the private key is encrypted, and a daemon has nobody to ask for its passphrase")
     if not any(b":" in line for line in lines):  # headers of old
         try:
             base64.b64decode(b"".join(lines), validate=True)
         except binascii.Error as error:
-            raise ValueError(f"{place}: the {label.lower()} is damaged: {error}") from None
+            raise ValueError(f"{position}: the {label.lower()} is damaged: {error}") from None
     return b"\n".join((f"-----BEGIN {label}-----".encode(), *lines, f"-----END {label}-----\n".encode()))
 
 

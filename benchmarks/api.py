@@ -53,16 +53,16 @@ def run(*, runs: int) -> None:
         labs: Labs = {each: stack.enter_context(running(f"{name}-{each}", engine=each)) for each in ENGINES}
         for lab in labs.values():
             load(lab.socket("m1"), archive(build(), "busybox:latest"))
-        figures = lives(labs, runs)
+        metrics = lives(labs, runs)
         floor = least(labs["shoald"], runs)
         for lab in labs.values():
             with Client(lab) as client:
                 for number in range(MANY):
                     client.create(f"many{number}", "sleep", "1d")
         for what, path in PATHS.items():
-            figures[f"{what}_per_s"] = turns(labs, 3, partial(rate, path=path, connections=1))
-            figures[f"{what}_16_per_s"] = turns(labs, 3, partial(rate, path=path, connections=16))
-    rows = report(figures, AIMS)
+            metrics[f"{what}_per_s"] = turns(labs, 3, partial(rate, path=path, connections=1))
+            metrics[f"{what}_16_per_s"] = turns(labs, 3, partial(rate, path=path, connections=16))
+    rows = report(metrics, AIMS)
     show(rows)
     print("least: " + ", ".join(f"{what} {value}" for what, value in floor.items()))
     print(f"kept in {keep('api', {'runs': runs, 'load_after': os.getloadavg()[0], 'figures': rows, 'least': floor})}")

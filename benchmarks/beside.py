@@ -15,7 +15,7 @@ RIVAL: Engine = "dockerd-26"
 ENGINES: tuple[Engine, ...] = ("shoald", RIVAL)
 
 Labs = dict[Engine, Lab]
-Figures = Mapping[Engine, float]
+Metrics = Mapping[Engine, float]
 Aims = Mapping[str, tuple[float, str]]
 """Wanted ratios of shoald to dockerd, `at most` or `at least`."""
 
@@ -56,10 +56,10 @@ def _timed(
     return took
 
 
-def report(figures: Mapping[str, Figures], aims: Aims, rival: Engine = RIVAL) -> dict[str, dict[str, object]]:
+def report(metrics: Mapping[str, Metrics], aims: Aims, rival: Engine = RIVAL) -> dict[str, dict[str, object]]:
     """Both figures of each measurement, their ratio, the aim, and whether the ratio meets the aim."""
     found: dict[str, dict[str, object]] = {}
-    for name, row in figures.items():
+    for name, row in metrics.items():
         ratio = row["shoald"] / row[rival]
         found[name] = {**{engine: round(value, 3) for engine, value in row.items()}, "ratio": round(ratio, 3)}
         if name in aims:

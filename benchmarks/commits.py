@@ -41,7 +41,7 @@ from ca.client import join
 from ca.identity import IdentityStore
 from ca.tls import channel
 from lab.paths import ROOT, LabError, base_environment, tool
-from manager.cluster.bootstrap import found
+from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
 from manager.store.memory import Action, Transaction
 from manager.store.store import Batch
@@ -105,7 +105,7 @@ async def member(number: int, directory: Path) -> None:
     own.mkdir()
     config = ManagerConfig(own, addr, addr)
     if number == 0:
-        founding = found(SwarmSpec(), addr, CLOCK)
+        founding = init_cluster(SwarmSpec(), addr, CLOCK)
         identity = founding.identity
         (directory / "token").write_text(founding.cluster.join_tokens.manager)
         manager = Member(config, identity, CLOCK, founding=founding)
@@ -195,16 +195,16 @@ async def of_managers(directory: Path, seconds: float, pids: list[int]) -> dict[
     identity = IdentityStore(directory / "m0" / "certificates").load()
     assert identity is not None
     way = Exchanges(channel(f"127.0.0.1:{PORT}", identity, identity.root_pem), PUT)
-    figures = {}
+    metrics = {}
     for how, through_store in (("raft", False), ("store", True)):
         for clients in CLIENTS:
 
             async def write(key: str, prefix: str = f"{how}-{clients}-", through_store: bool = through_store) -> None:
                 await way.call(Put(key=prefix + key, through_store=through_store), timeout=30)
 
-            figures[f"{how}, {clients} clients"] = await measured(write, clients, seconds, pids)
+            metrics[f"{how}, {clients} clients"] = await measured(write, clients, seconds, pids)
     await way.close()
-    return figures
+    return metrics
 
 
 async def of_etcd(seconds: float, pids: list[int]) -> dict[str, dict[str, float]]:
@@ -223,9 +223,9 @@ async def of_etcd(seconds: float, pids: list[int]) -> dict[str, dict[str, float]
             break
         except grpc.aio.AioRpcError:
             await asyncio.sleep(0.2)
-    figures = {f"etcd, {clients} clients": await measured(write, clients, seconds, pids) for clients in CLIENTS}
+    metrics = {f"etcd, {clients} clients": await measured(write, clients, seconds, pids) for clients in CLIENTS}
     await connection.close()
-    return figures
+    return metrics
 
 
 def processor_s(pid: int) -> float:
@@ -244,20 +244,20 @@ def idle_percent(pids: list[int], seconds: float) -> list[float]:
 def run(*, seconds: float, idle_s: float) -> None:
     """Measure, print, keep."""
     directory = Path(tempfile.mkdtemp(prefix="shoal-commits-", dir="/var/tmp"))
-    figures: dict[str, Any] = {"payload_bytes": len(PAYLOAD), "seconds": seconds}
+    metrics: dict[str, Any] = {"payload_bytes": len(PAYLOAD), "seconds": seconds}
     try:
         with managers(directory) as pids:
-            figures["idle_percent_of_a_core"] = {"shoal": idle_percent(pids, idle_s)}
-            figures |= asyncio.run(of_managers(directory, seconds, pids))
+            metrics["idle_percent_of_a_core"] = {"shoal": idle_percent(pids, idle_s)}
+            metrics |= asyncio.run(of_managers(directory, seconds, pids))
         with etcd(directory) as pids:
             time.sleep(3)
-            figures["idle_percent_of_a_core"]["etcd"] = idle_percent(pids, idle_s)
-            figures |= asyncio.run(of_etcd(seconds, pids))
+            metrics["idle_percent_of_a_core"]["etcd"] = idle_percent(pids, idle_s)
+            metrics |= asyncio.run(of_etcd(seconds, pids))
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-    for name, value in figures.items():
+    for name, value in metrics.items():
         print(f"{name:<24} {json.dumps(value)}")
-    print(f"kept in {keep('commits', figures)}")
+    print(f"kept in {keep('commits', metrics)}")
 
 
 if __name__ == "__main__":

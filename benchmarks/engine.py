@@ -29,7 +29,7 @@ from lab.state import Engine
 from lab.unixhttp import UnixConnection
 from lab.wait import until
 
-Figures = dict[Engine, float]
+Metrics = dict[Engine, float]
 
 AIMS = {
     "run_ms": (0.15, "at most"),
@@ -96,17 +96,17 @@ def run(*, quick: bool) -> None:
         labs: Labs = {each: stack.enter_context(running(f"{name}-{each}", engine=each)) for each in ENGINES}
         for lab in labs.values():
             load(lab.socket("m1"), archive(build(), "busybox:latest"))
-        figures: dict[str, Figures] = {
+        metrics: dict[str, Metrics] = {
             "run_ms": turns(labs, 20 // scale, once),
             "run_ms_old": turns(labs, 20 // scale, lambda lab: once(lab, OLD)),
             "exec_ms": exec_time(labs, 20 // scale),
             "sequence_per_s": turns(labs, 3, lambda lab: cycles(lab, 20 // scale, 1)),
             "eight_per_s": turns(labs, 3, lambda lab: cycles(lab, 64 // scale, 8)),
         }
-        figures |= logs(labs, lines=1_000_000 // scale) | copies(labs, 200 * MIB // scale)
-        figures |= small_files(labs)
-        figures |= with_containers(labs)
-    rows = report(figures, AIMS)
+        metrics |= logs(labs, lines=1_000_000 // scale) | copies(labs, 200 * MIB // scale)
+        metrics |= small_files(labs)
+        metrics |= with_containers(labs)
+    rows = report(metrics, AIMS)
     show(rows)
     print(f"kept in {keep('engine', {'quick': quick, 'load_after': os.getloadavg()[0], 'figures': rows})}")
 
@@ -116,7 +116,7 @@ def once(lab: Lab, version: str = "") -> float:
     return docker(lab, "run", "--rm", "busybox", "true", version=version) * 1000
 
 
-def turns(labs: Labs, count: int, measure: Callable[[Lab], float]) -> Figures:
+def turns(labs: Labs, count: int, measure: Callable[[Lab], float]) -> Metrics:
     """Medians; the engines take turns, and the first turn is not counted."""
     found: dict[Engine, list[float]] = {engine: [] for engine in labs}
     for turn in range(count + 1):
@@ -127,7 +127,7 @@ def turns(labs: Labs, count: int, measure: Callable[[Lab], float]) -> Figures:
     return {engine: statistics.median(values) for engine, values in found.items()}
 
 
-def exec_time(labs: Labs, count: int) -> Figures:
+def exec_time(labs: Labs, count: int) -> Metrics:
     """`docker exec C true`, in milliseconds."""
     for lab in labs.values():
         lab.docker("m1", "run", "-d", "--name", "target", "busybox", "sleep", "1d")
@@ -152,11 +152,11 @@ def cycles(lab: Lab, count: int, at_once: int) -> float:
     return count // at_once * at_once / (time.perf_counter() - began)
 
 
-def logs(labs: Labs, lines: int) -> dict[str, Figures]:
+def logs(labs: Labs, lines: int) -> dict[str, Metrics]:
     """Seconds to write lines of 100 bytes (until the container has ended), and to read them back."""
     command = ["sh", "-c", f"yes {'x' * 99} | head -n {lines}"]
-    written: Figures = {}
-    read: Figures = {}
+    written: Metrics = {}
+    read: Metrics = {}
     for engine, lab in labs.items():
         with Client(lab) as client:
             client.create("writer", *command)
@@ -173,7 +173,7 @@ def logs(labs: Labs, lines: int) -> dict[str, Figures]:
     return {"log_write_s": written, "log_read_s": read}
 
 
-def copies(labs: Labs, size: int) -> dict[str, Figures]:
+def copies(labs: Labs, size: int) -> dict[str, Metrics]:
     """Seconds of `docker cp` of one file in and out."""
     whole = io.BytesIO()
     with tarfile.open(fileobj=whole, mode="w") as tar:
@@ -193,7 +193,7 @@ def copies(labs: Labs, size: int) -> dict[str, Figures]:
             lab.docker("m1", "rm", "-f", "target")
 
 
-def small_files(labs: Labs) -> dict[str, Figures]:
+def small_files(labs: Labs) -> dict[str, Metrics]:
     """Seconds of `docker cp` of a directory of small files into a container and out of it."""
     with tempfile.TemporaryDirectory(prefix="shoal-bench-") as place:
         source, back = Path(place, "many"), Path(place, "back")
@@ -219,14 +219,14 @@ def small_files(labs: Labs) -> dict[str, Figures]:
                 lab.docker("m1", "rm", "-f", "target")
 
 
-def with_containers(labs: Labs) -> dict[str, Figures]:
+def with_containers(labs: Labs) -> dict[str, Metrics]:
     """The first ping with a hundred containers, and memory while fifty of them run."""
     for lab in labs.values():
         with Client(lab) as client:
             for number in range(MANY):
                 client.create(f"many{number}", "sleep", "1d")
     pings = {engine: first_ping(lab) for engine, lab in labs.items()}
-    memory: Figures = {}
+    memory: Metrics = {}
     for engine, lab in labs.items():
         with Client(lab) as client:
             for number in range(RUNNING):

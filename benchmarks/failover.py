@@ -24,20 +24,20 @@ from lab.unixhttp import ask
 from lab.wait import until
 
 MANAGERS = ("m1", "m2", "m3")
-ANSWER_S = 2.0
+RESPONSE_S = 2.0
 TRY_S = 0.02
 
 
 def run(*, runs: int, engines: list[Engine]) -> None:
     """Measure, print, keep."""
-    figures: dict[str, object] = {}
+    metrics: dict[str, object] = {}
     for engine in engines:
         with running(f"fail{os.getpid()}-{engine}", managers=3, engine=engine, registry=False) as lab:
             swarm.form(lab)
             found = [once(lab) for _ in range(runs)]
-        figures[engine] = summary(found) | {"seconds": [round(each, 3) for each in found]}
-        print(f"{engine:<8} leader killed to first write: {figures[engine]}")
-    print(f"kept in {keep('failover', figures)}")
+        metrics[engine] = summary(found) | {"seconds": [round(each, 3) for each in found]}
+        print(f"{engine:<8} leader killed to first write: {metrics[engine]}")
+    print(f"kept in {keep('failover', metrics)}")
 
 
 def once(lab: Lab) -> float:
@@ -90,5 +90,5 @@ def _write(path: Path, written: threading.Event, stop: threading.Event) -> None:
 
 def _ask(path: Path, method: str, target: str, body: object) -> tuple[int, dict[str, dict[str, object]]]:
     data = json.dumps(body) if body else None
-    answer = ask(path, method, target, data, {"Content-Type": "application/json"}, timeout_s=ANSWER_S)
+    answer = ask(path, method, target, data, {"Content-Type": "application/json"}, timeout_s=RESPONSE_S)
     return answer.status, answer.value or {}

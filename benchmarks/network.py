@@ -52,7 +52,7 @@ def run(*, turns: int, reach: int) -> None:
         ports = network_paths.published(lab, turns)
         asked = network_paths.names(lab, clients["w1"], "ask")
         soon = [seconds_to_every_table(lab, clients, number) for number in range(reach)]
-    figures: dict[str, object] = {
+    metrics: dict[str, object] = {
         "update_of_one": update,
         "megabytes_per_s": throughput,
         "published": ports,
@@ -69,7 +69,7 @@ def run(*, turns: int, reach: int) -> None:
     print(f"a name, in the container: {asked} (aim: p99 1 ms)")
     print(f"megabytes for {SERVICES} x {BACKENDS}, published: {memory}")
     print(f"from RUNNING to every table of five nodes: {summary(soon)['median_ms']} ms (aim 300)")
-    print(f"kept in {keep('network', figures)}")
+    print(f"kept in {keep('network', metrics)}")
 
 
 def one_among_many(times: int) -> dict[str, float]:
@@ -110,16 +110,16 @@ def two_hosts(lab: Lab, clients: dict[str, int], turns: int) -> dict[str, float]
     inside = ["nsenter", "-t", str(clients["w2"]), "-n"]
     target = lab.run("w2", *inside, "sh", "-c", "ip -4 -o addr show eth0 | sed 's/.*inet //; s,/.*,,'").stdout.strip()
     servers = [serve(lab, [*inside], target), serve(lab, [], PLAIN[1])]
-    figures: dict[str, list[float]] = {"overlay": [], "plain": []}
+    metrics: dict[str, list[float]] = {"overlay": [], "plain": []}
     try:
         for _ in range(turns):
-            figures["overlay"].append(send(lab, ["nsenter", "-t", str(clients["w1"]), "-n"], target))
-            figures["plain"].append(send(lab, [], PLAIN[1]))
+            metrics["overlay"].append(send(lab, ["nsenter", "-t", str(clients["w1"]), "-n"], target))
+            metrics["plain"].append(send(lab, [], PLAIN[1]))
     finally:
         for server in servers:
             server.terminate()
             server.wait()
-    return {name: round(statistics.median(values), 1) for name, values in figures.items()}
+    return {name: round(statistics.median(values), 1) for name, values in metrics.items()}
 
 
 def serve(lab: Lab, inside: list[str], address: str) -> "subprocess.Popen[str]":

@@ -12,7 +12,7 @@ from lab.lab import Lab
 from lab.wait import until
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.overlay import loadbalancer
-from worker.engine.networks.overlay.ingress import gate_targets, host_targets
+from worker.engine.networks.overlay.ingress import host_targets, ingress_targets
 from worker.engine.networks.overlay.state import OverlayState
 from worker.engine.syscalls import netns
 
@@ -77,7 +77,7 @@ def published(lab: Lab, turns: int) -> dict[str, dict[str, float]]:
         "gate": (lab.host("m1").address, MESH),
         "plain": (lab.host("w2").address, PLAIN),
     }
-    figures: dict[str, list[list[float]]] = {name: [] for name in ways}
+    metrics: dict[str, list[list[float]]] = {name: [] for name in ways}
     for target in ways.values():
         until(lambda target=target: _tried(lab, target), timeout_s=20, what=f"{target}")  # type: ignore[misc]
     for _ in range(turns):
@@ -85,13 +85,13 @@ def published(lab: Lab, turns: int) -> dict[str, dict[str, float]]:
             argv = (sys.executable, "-I", "-c", CLIENT, host, str(port), str(BYTES), str(CONNECTIONS))
             done = lab.run("w1", *argv, timeout_s=120)
             assert done.returncode == 0, done.stderr
-            figures[name].append(json.loads(done.stdout))
+            metrics[name].append(json.loads(done.stdout))
     return {
         name: {
             "megabytes_per_s": round(statistics.median(rate for rate, _ in taken), 1),
             "connections_per_s": round(statistics.median(many for _, many in taken), 1),
         }
-        for name, taken in figures.items()
+        for name, taken in metrics.items()
     }
 
 
@@ -107,17 +107,17 @@ def names(lab: Lab, pid: int, name: str) -> dict[str, dict[str, float]]:
     """
     inside = ("nsenter", "-t", str(pid), "-n", sys.executable, "-I", "-c")
     echo = subprocess.Popen(lab.command("w1", [*inside, ECHO]), stdout=subprocess.PIPE, text=True)
-    figures = {}
+    metrics = {}
     try:
         assert echo.stdout is not None
         for what, target in (("name", ("127.0.0.11", "53")), ("echo", ("127.0.0.1", echo.stdout.readline().strip()))):
             done = lab.run("w1", *inside, ASK, name, str(QUESTIONS), *target, timeout_s=120)
             assert done.returncode == 0, done.stderr
-            figures[what] = {key: round(value, 3) for key, value in json.loads(done.stdout).items()}
+            metrics[what] = {key: round(value, 3) for key, value in json.loads(done.stdout).items()}
     finally:
         echo.terminate()
         echo.wait()
-    return figures
+    return metrics
 
 
 def memory(services: int, tasks: int) -> dict[str, float]:
@@ -185,13 +185,13 @@ def main() -> None:
     state, wanted = OverlayState(), _services(count, tasks)
     state.apply(OverlayChange(index=1, complete=True, update=[network], update_services=wanted))
     backends = state.backends(["net"])
-    targets = gate_targets(wanted), host_targets(wanted, {}, "172.18.0.2")
+    targets = ingress_targets(wanted), host_targets(wanted, {}, "172.18.0.2")
     daemon = _resident_kb() - before
     table = f"ip {loadbalancer.TABLE}"
     client = loadbalancer.whole_client(backends).replace(table, table + "{n}")
     mesh = loadbalancer.whole_mesh("shoal_mesh", targets[1]).replace("ip shoal_mesh", "ip shoal_mesh{n}")
-    gate = loadbalancer.whole_gate(targets[0], "eth0").replace(
-        f"ip {loadbalancer.GATE}", f"ip {loadbalancer.GATE}{{n}}"
+    gate = loadbalancer.whole_ingress_sandbox(targets[0], "eth0").replace(
+        f"ip {loadbalancer.INGRESS_SANDBOX}", f"ip {loadbalancer.INGRESS_SANDBOX}{{n}}"
     )
     kernel = {name: _kernel_kb(text) for name, text in (("container", client), ("mesh", mesh), ("gate", gate))}
     print(json.dumps({"daemon": round(daemon / 1024, 1)} | {key: round(kb / 1024, 2) for key, kb in kernel.items()}))

@@ -35,7 +35,7 @@ def machine() -> dict[str, object]:
     }
 
 
-def keep(name: str, figures: dict[str, object]) -> Path:
+def keep(name: str, metrics: dict[str, object]) -> Path:
     """Write `results/<name>-<date>.json` and return its path."""
     now = datetime.datetime.now(datetime.UTC)
     git = ["git", "-C", str(RESULTS), "describe", "--always", "--dirty", "--abbrev=12"]
@@ -43,5 +43,5 @@ def keep(name: str, figures: dict[str, object]) -> Path:
     commit = subprocess.run(git, capture_output=True, text=True, check=False).stdout.strip()
     path = RESULTS / f"{name}-{now:%Y%m%dT%H%M%SZ}.json"
     head = {"benchmark": name, "date": now.isoformat(timespec="seconds"), "commit": commit, "machine": machine()}
-    path.write_bytes(msgspec.json.format(msgspec.json.encode(head | figures)) + b"\n")
+    path.write_bytes(msgspec.json.format(msgspec.json.encode(head | metrics)) + b"\n")
     return path

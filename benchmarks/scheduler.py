@@ -62,7 +62,7 @@ def _in_state(task: Task, state: TaskState) -> Task:
 
 def run(nodes: int, sizes: list[int]) -> None:
     """Place each backlog once; print and keep the figures."""
-    figures: dict[str, object] = {"nodes": nodes}
+    metrics: dict[str, object] = {"nodes": nodes}
     for size in sizes:
         store = filled(nodes, size)
         begin = time.perf_counter()
@@ -71,5 +71,5 @@ def run(nodes: int, sizes: list[int]) -> None:
         assert len(store.view().tasks_in_state(TaskState.ASSIGNED)) == size
         beside = f", swarmkit {SWARMKIT_S[size]:g} s" if nodes == 1_000 and size in SWARMKIT_S else ""
         print(f"{size:>8} tasks on {nodes} nodes: {seconds:.3f} s{beside}")
-        figures[str(size)] = round(seconds, 4)
-    print(keep("scheduler", {"seconds": figures}))
+        metrics[str(size)] = round(seconds, 4)
+    print(keep("scheduler", {"seconds": metrics}))

@@ -25,8 +25,8 @@ import uvloop
 from api.server.app import App
 from api.server.routers import task
 from api.types.objects import Node, NodeState, TaskState
-from api.types.overview import PictureMessage
-from api.types.secret import PayloadSpec
+from api.types.overview import OverviewMessage
+from api.types.secret import DependencySpec
 from api.types.swarm import FileTarget, SecretReference, UpdateConfig
 from benchmarks.results import keep
 from lab.paths import ROOT
@@ -53,11 +53,11 @@ def run(nodes: int, tasks: int, services: int, rest_s: float, secrets: int) -> N
     """Until every task's RUNNING is back in the store, then at rest; print and keep the figures."""
     place = SHARED_MEMORY if SHARED_MEMORY.is_dir() else None
     with tempfile.TemporaryDirectory(prefix="simulated-", dir=place) as directory:
-        figures = uvloop.run(_measured(Path(directory), nodes, tasks, services, rest_s, secrets))
-    for name, value in figures.items():
+        metrics = uvloop.run(_measured(Path(directory), nodes, tasks, services, rest_s, secrets))
+    for name, value in metrics.items():
         print(f"{name:>24}: {value}")
     asked = {"nodes": nodes, "tasks": tasks, "services": services, "secrets": secrets}
-    print(keep("simulated", {**asked, **figures}))
+    print(keep("simulated", {**asked, **metrics}))
 
 
 async def _measured(
@@ -105,8 +105,8 @@ async def _looked_at(swarm: Swarm, rest_s: float) -> dict[str, float]:
     """Seconds until the live page has received the whole swarm, and the manager's processor use while the page is
     open."""
     began = time.perf_counter()
-    async with contextlib.aclosing(swarm.first.control().picture()) as messages:
-        while not msgspec.json.decode(await anext(messages), type=PictureMessage).whole:
+    async with contextlib.aclosing(swarm.first.control().overview()) as messages:
+        while not msgspec.json.decode(await anext(messages), type=OverviewMessage).whole:
             pass
         whole = time.perf_counter() - began
         cpu = time.process_time()
@@ -121,9 +121,11 @@ async def _changed_secrets(swarm: Swarm, count: int) -> dict[str, float]:
     control, store = swarm.first.control(), swarm.control_store()
     before = _running(store)
     for number in range(count):
-        spec = PayloadSpec(name=f"key{number}.1", data=os.urandom(SECRET_BYTES))
+        spec = DependencySpec(name=f"key{number}.1", data=os.urandom(SECRET_BYTES))
         secret = SecretReference(
-            secret_id=await control.create_payload("secret", spec), secret_name=spec.name, file=FileTarget(name="key")
+            secret_id=await control.create_dependency("secret", spec),
+            secret_name=spec.name,
+            file=FileTarget(name="key"),
         )
         service = service_spec(f"reads{number}", SECRET_TASKS, secrets=[secret])
         await control.create_service(msgspec.structs.replace(service, update_config=UpdateConfig(parallelism=0)))
@@ -142,8 +144,8 @@ async def _changed_secrets(swarm: Swarm, count: int) -> dict[str, float]:
         service_now = store.view().service_named(f"reads{number}")
         first = service_now.spec_version if service_now is not None else 0
         began = time.perf_counter()
-        spec = PayloadSpec(name=f"key{number}.2", labels={FOLLOW: "true"}, data=os.urandom(SECRET_BYTES))
-        await control.create_payload("secret", spec)
+        spec = DependencySpec(name=f"key{number}.2", labels={FOLLOW: "true"}, data=os.urandom(SECRET_BYTES))
+        await control.create_dependency("secret", spec)
         while not reached(f"reads{number}"):
             await asyncio.sleep(0.01)
         took.append(time.perf_counter() - began)

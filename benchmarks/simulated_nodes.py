@@ -21,7 +21,7 @@ from ca.identity import Identity
 from ca.tls import channel
 from tests.unit.exec.engine import FakeEngine
 from worker.agent.agent import Agent
-from worker.agent.hoststats import HostUse
+from worker.agent.hoststats import HostStats
 
 CLOCK = SystemClock()
 AT_ONCE = 8
@@ -64,7 +64,7 @@ def agent(addr: str, identity: Identity, directory: Path) -> Agent:
         directory=directory,
         clock=CLOCK,
         rng=random.Random(identity.node_id),
-        use=HostUse(directory),
+        usage=HostStats(directory),
     )
 
 

@@ -40,7 +40,7 @@ def run(objects: int) -> None:
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         count, restore_wall, restore_processor, memory = pool.apply(restored, (data,))
     assert count == objects
-    figures: dict[str, object] = {
+    metrics: dict[str, object] = {
         "objects": objects,
         "snapshot_s": round(wall, 3),
         "snapshot_processor_s": round(processor, 3),
@@ -49,6 +49,6 @@ def run(objects: int) -> None:
         "snapshot_bytes_per_object": round(len(data) / objects),
         "memory_bytes_per_object": round(memory / objects),
     }
-    for name, value in figures.items():
+    for name, value in metrics.items():
         print(f"{name:<28} {value}")
-    print(f"kept in {keep('store', figures)}")
+    print(f"kept in {keep('store', metrics)}")

@@ -17,7 +17,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from api.errors import Internal, Unauthorized
-from base.mirroredfile import Twice
+from base.mirroredfile import MirroredFile
 
 FILE = "swarm-lock.json"
 PREFIX = "SWMKEY-1-"
@@ -34,11 +34,11 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     """The vault's, sealed with the unlock key."""
 
 
-class Vault:
+class KeySealer:
     """The vault of a certificates directory."""
 
     def __init__(self, directory: Path) -> None:
-        self._kept = Twice.beside(directory, FILE)
+        self._kept = MirroredFile.beside(directory, FILE)
         self._key: bytes | None = None
         self._unlock_key = ""
         self._releasing = False
@@ -67,7 +67,7 @@ class Vault:
             if content.format != 1:
                 raise Internal(f"{self._kept.first}: format {content.format} is of a later release")
             self._key, self._unlock_key = _opened(content.key, _secret_of(unlock_key)), unlock_key
-            self._kept.mend(stored)
+            self._kept.repair(stored)
             return
         raise Internal(LOST.format(self._kept.first))
 

@@ -133,11 +133,11 @@ async def renew_any(addrs: Sequence[str], identity: Identity, now_ns: int = 0) -
 async def _obtain(connection: grpc.aio.Channel, root_pem: bytes, availability: str = "") -> Identity:
     key = new_key()
     message = IssueCertificateRequest(csr_pem=request(key), availability=availability)
-    answer = await call(connection, CA_ISSUE, message, timeout=ISSUE_S)
-    roots = answer.root_ca_pem or root_pem  # the root may have been replaced; a known root has proven the manager
+    response = await call(connection, CA_ISSUE, message, timeout=ISSUE_S)
+    roots = response.root_ca_pem or root_pem  # the root may have been replaced; a known root has proven the manager
     try:
         identity = Identity.from_pem(
-            answer.certificate_pem, key_pem(key), roots, answer.renewal_pem, answer.intermediates_pem
+            response.certificate_pem, key_pem(key), roots, response.renewal_pem, response.intermediates_pem
         )
         if not identity.root_digest:
             raise ValueError("signed by nobody we know")

@@ -27,14 +27,14 @@ from ca.certificates import ROLE_PREFIX
 log = logging.getLogger(__name__)
 
 ASK_S = 5.0
-ANSWER_BYTES_MAX = 64 * 1024
+RESPONSE_BYTES_MAX = 64 * 1024
 
 
 class _Result(msgspec.Struct, frozen=True, kw_only=True):
     certificate: str = ""
 
 
-class _Answer(msgspec.Struct, frozen=True, kw_only=True):
+class _Response(msgspec.Struct, frozen=True, kw_only=True):
     success: bool = False
     result: _Result | None = None
     errors: list[Any] = []
@@ -72,11 +72,11 @@ async def _ask(url: str, request: dict[str, Any]) -> bytes:
         aiohttp.ClientSession() as session,
         session.post(url, json=request, ssl=await asyncio.to_thread(system_context)) as response,
     ):
-        body = await response.content.read(ANSWER_BYTES_MAX)
-    answer = msgspec.json.decode(body, type=_Answer)
-    if not answer.success or answer.result is None:
-        raise ValueError(f"refused with status {response.status}: {answer.errors}")
-    return answer.result.certificate.encode()
+        body = await response.content.read(RESPONSE_BYTES_MAX)
+    reply = msgspec.json.decode(body, type=_Response)
+    if not reply.success or reply.result is None:
+        raise ValueError(f"refused with status {response.status}: {reply.errors}")
+    return reply.result.certificate.encode()
 
 
 def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) -> None:

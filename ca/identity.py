@@ -19,8 +19,8 @@ from cryptography.x509.oid import NameOID
 from api.errors import ShoalError, Unauthorized
 from base.atomicfile import sync_directory, write_durably
 from base.clock import NS
-from base.mirroredfile import Twice
-from ca.autolock import Vault
+from base.mirroredfile import MirroredFile
+from ca.autolock import KeySealer
 from ca.certificates import BACKDATE_NS, ROLE_PREFIX, is_authority, same_key
 from ca.rotation import issuer_among
 from ca.tokens import root_digest
@@ -117,19 +117,19 @@ def _parted(pem: bytes) -> tuple[bytes, bytes, bytes]:
 class IdentityStore:
     """The certificates directory."""
 
-    def __init__(self, directory: Path, vault: Vault | None = None) -> None:
-        """`vault`: seals the key, if the swarm has autolock."""
+    def __init__(self, directory: Path, sealer: KeySealer | None = None) -> None:
+        """`sealer`: seals the key, if the swarm has autolock."""
         self._directory = directory
-        self._vault = vault or Vault(directory)
-        self._certificate = Twice.beside(directory, CERTIFICATE)
-        self._key = Twice.beside(directory, KEY)
-        self._root = Twice.beside(directory, ROOT)
+        self._sealer = sealer or KeySealer(directory)
+        self._certificate = MirroredFile.beside(directory, CERTIFICATE)
+        self._key = MirroredFile.beside(directory, KEY)
+        self._root = MirroredFile.beside(directory, ROOT)
 
     def save(self, identity: Identity) -> None:
         """Durable on return."""
         certificates = identity.certificate_pem + identity.renewal_pem + identity.intermediates_pem
-        key = self._vault.seal(identity.key_pem)
-        if self._vault.open_now:  # a crash must not leave a plain key beside a sealed key
+        key = self._sealer.seal(identity.key_pem)
+        if self._sealer.open_now:  # a crash must not leave a plain key beside a sealed key
             write_durably(self._key.second, key)
         write_durably(self._directory / ROOT, identity.root_pem)
         write_durably(self._directory / NEXT_KEY, key)
@@ -160,11 +160,11 @@ class IdentityStore:
             if stored is None:
                 continue
             root = self._root_of(certificate)
-            self._certificate.mend(pem)
-            self._root.mend(root)
-            self._key.mend(stored, keep=False)
+            self._certificate.repair(pem)
+            self._root.repair(root)
+            self._key.repair(stored, keep=False)
             (self._directory / NEXT_KEY).unlink(missing_ok=True)
-            return Identity.from_pem(certificate, self._vault.unseal(stored), root, renewal, intermediates)
+            return Identity.from_pem(certificate, self._sealer.unseal(stored), root, renewal, intermediates)
         raise ValueError(f"{self._key.first} is missing or damaged: there is no key for the node certificate")
 
     def _key_of(self, certificate: bytes) -> bytes | None:
@@ -173,10 +173,10 @@ class IdentityStore:
         following = self._directory / NEXT_KEY
         for stored in (first, following.read_bytes() if following.exists() else b"", *second):
             try:
-                if stored and same_key(certificate, self._vault.unseal(stored)):
+                if stored and same_key(certificate, self._sealer.unseal(stored)):
                     return stored
             except Unauthorized:
-                if self._vault.locked:
+                if self._sealer.locked:
                     raise
             except (ShoalError, ValueError):
                 continue  # damaged

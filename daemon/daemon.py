@@ -47,12 +47,12 @@ from daemon.engine import Engine
 from daemon.hosts import names_of, split_host
 from daemon.listeners import forget_sockets, listen, open_sockets, unix_path
 from daemon.networks import Networks
-from daemon.recovery import Lost
+from daemon.recovery import Recovery
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.swarm import Swarm
-from daemon.swarm.tunnelapi import Visitors
+from daemon.swarm.tunnelapi import TunnelApi
 from daemon.system import System
-from daemon.ui.embedded import OwnPage
+from daemon.ui.embedded import EmbeddedUi
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins
@@ -77,19 +77,19 @@ class Daemon:
         self._engine = Engine(config, clock, unix_path(config, sockets))
         self._system = System(config, self._engine, clock, lambda: self._swarm.info())
         judges = config.authorization_plugins
-        gate = AuthorizationPlugins(judges, self._engine.finder) if judges else None
-        self._visitors = Visitors(self._engine, gate)
+        authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
+        self._tunnel_api = TunnelApi(self._engine, authz)
         self._swarm = Swarm(
             config,
-            task_engine(self._engine, self._visitors.reach, options=config.allow_service_options),
+            task_engine(self._engine, self._tunnel_api.reach, options=config.allow_service_options),
             lambda: remove_task_containers(self._engine),
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
         )
-        self._engine.networks.follow(self._swarm, self._swarm.describe_anew)
+        self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
-        self._page = OwnPage(config, self._called)
+        self._ui = EmbeddedUi(config, self._called)
         routes = [
             *unsupported.routes(),
             *system.routes(self._system),
@@ -102,7 +102,7 @@ class Daemon:
             *disk.routes(self._engine.usage),
             *network.routes(Networks(self._engine.networks, self._swarm, self._engine.events), self._engine.containers),
             *paths.routes(pathcalls.stalled),
-            *recovery.routes(Lost(config.data_root, self._engine)),
+            *recovery.routes(Recovery(config.data_root, self._engine)),
             *debug.routes(Debug(self._engine.networks, self._swarm)),
             *volume.routes(self._engine.volumes),
             *plugin.routes(self._engine.plugins),
@@ -114,7 +114,7 @@ class Daemon:
             *task.routes(self._swarm),
             *task_container.routes(self._swarm),
             *service_logs.routes(self._swarm),
-            *ui.routes(self._page),
+            *ui.routes(self._ui),
         ]
         self._app = App(
             routes,
@@ -123,7 +123,7 @@ class Daemon:
             names=self._called,
             strict=True,
         )
-        self._app.gate = gate
+        self._app.authz = authz
         self._open = contextlib.AsyncExitStack()
         self.host_ends = False
         """Then containers end with the daemon."""
@@ -138,16 +138,16 @@ class Daemon:
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             stack.push_async_callback(self._app.close)
-            stack.push_async_callback(self._visitors.close)
+            stack.push_async_callback(self._tunnel_api.close)
             if self._config.metrics_addr:
-                await self._tell_metrics(stack)
-            await self._page.start(self._app, stack)
+                await self._report_metrics(stack)
+            await self._ui.start(self._app, stack)
             await self._engine.containers.returned()
             await listen(self._app, self._config, self._sockets)
             stack.callback(forget_sockets, self._config, self._sockets)
             self._open = stack.pop_all()
 
-    async def _tell_metrics(self, stack: contextlib.AsyncExitStack) -> None:
+    async def _report_metrics(self, stack: contextlib.AsyncExitStack) -> None:
         from daemon.metrics.engine import Metrics  # late: most daemons do without the library
 
         metrics = Metrics(self._engine, self._system, self._swarm, containers=self._config.metrics_containers)

@@ -60,14 +60,14 @@ def main(argv: Sequence[str] | None = None) -> int:
             print(f"shoald: {line}", file=sys.stderr)
         return 2
     if daemon_config.only_validate(words):
-        print("\n".join([*(f"no effect here: {told}" for told in config.without_effect), "configuration OK"]))
+        print("\n".join([*(f"no effect here: {setting}" for setting in config.without_effect), "configuration OK"]))
         return 0
     if os.geteuid() != 0:
         print("shoald: needs to be run as root", file=sys.stderr)
         return 1
     logsetup.set_up(config.log_level, config.log_format)
-    for told in config.without_effect:
-        log.info("setting without effect here: %s", told)
+    for setting in config.without_effect:
+        log.info("setting without effect here: %s", setting)
     _use_proxies(config)
     manager = ServiceManager()
     os.umask(0o022)
@@ -153,10 +153,10 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         except ShoalError as error:
             log.error("configuration not reloaded, all stays as it was error=%s", error.message.replace("\n", "; "))
 
-    def tell_stacks() -> None:
+    def dump_stacks() -> None:
         log.warning("asked for what this daemon is doing path=%s", stackdump.write(config.exec_root))
 
-    loop.add_signal_handler(signal.SIGUSR1, tell_stacks)
+    loop.add_signal_handler(signal.SIGUSR1, dump_stacks)
     try:
         loop.add_signal_handler(signal.SIGHUP, _nothing)  # an early SIGHUP does not end the daemon
         await daemon.start_up()
@@ -164,9 +164,9 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         faultpoint.arm(crash_at)
         faultpoint.fail_writes(failing)
         log.info("daemon ready data_root=%s", config.data_root)
-        manager.tell("READY=1")
+        manager.notify("READY=1")
         await daemon.run(stop)
-        manager.tell("STOPPING=1")
+        manager.notify("STOPPING=1")
     finally:
         await _end(daemon, manager)
 
@@ -209,21 +209,21 @@ def _watch_children_by_pidfd(loop: asyncio.AbstractEventLoop) -> None:
 @contextlib.contextmanager
 def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
     """Hold the data root: a second daemon there is refused. Writes the pid file."""
-    gate = config.data_root.parent if config.ids.uids else config.data_root
+    root = config.data_root.parent if config.ids.uids else config.data_root
     try:
         config.data_root.mkdir(parents=True, exist_ok=True)
         config.data_root.chmod(0o711 if config.ids.uids else 0o710)
         # The containers' root user passes, and may be an unprivileged user here; other users of the host don't.
-        os.chown(gate, 0, config.ids.root[1])
-        gate.chmod(0o710)
+        os.chown(root, 0, config.ids.root[1])
+        root.chmod(0o710)
     except OSError as error:
         if not diskerrors.fails(error) or not config.data_root.is_dir():
             raise Internal(f"{config.data_root}: {error}") from error
-        log.error("%s: running containers are looked after, and nothing can be made", diskerrors.told(error))
+        log.error("%s: running containers are looked after, and nothing can be made", diskerrors.describe(error))
     config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     with contextlib.ExitStack() as stack:
-        for place in sorted({gate, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`
-            _take(stack.enter_context(_lock_file(place / "lock")), config)
+        for path in sorted({root, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`
+            _take(stack.enter_context(_lock_file(path / "lock")), config)
         if config.pidfile is not None:
             config.pidfile.parent.mkdir(parents=True, exist_ok=True)
             config.pidfile.write_text(f"{os.getpid()}\n")

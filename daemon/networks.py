@@ -17,7 +17,7 @@ from api.server.convert.overlay import network_spec, node_network_view, overlay_
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NODE_NETWORKS
-from api.wire.esp import asked_for
+from api.wire.esp import is_requested
 from api.wire.pruning import Pruning
 from base.clock import parse_time
 from worker.engine.events.bus import EventBus
@@ -46,7 +46,7 @@ class Networks:
             own = [one.name for one in self._local.list({}) if one.scope != SWARM]
             if body.check_duplicate and body.name in own:
                 raise Conflict(f"network with name {body.name} already exists")
-            if asked_for(body.options or {}):
+            if is_requested(body.options or {}):
                 await self._local.check_encryption()
             return NetworkCreated(id=await control.create_network(network_spec(body)))
         if any(network.spec.name == body.name for network in await self._swarm_networks() or ()):
@@ -65,11 +65,11 @@ class Networks:
         try:
             return self._cluster.control()
         except NotInSwarm as error:
-            self._local.check_ahead(body)
+            self._local.precheck(body)
             if body.driver == OVERLAY:
                 raise Forbidden(error.message) from None
-            told = "cannot create a swarm scoped network when swarm is not active"
-            raise Forbidden(told, once=error.message) from None
+            text = "cannot create a swarm scoped network when swarm is not active"
+            raise Forbidden(text, once=error.message) from None
 
     async def inspect(self, ref: str, *, scope: str = "", verbose: bool = False) -> Network:
         """Raises NotFound. Managers know the members of a swarm's network on other nodes. They also have the networks
@@ -179,7 +179,7 @@ async def _all(control: ControlBackend) -> Sequence[SwarmNetwork]:
 async def _add_members(shown: Network, control: ControlBackend, *, verbose: bool) -> None:
     on = members(shown.id, await control.list_tasks({"desired-state": ["running"]}))
     nodes = await control.list_nodes({})
-    shown.peers = peers(shown.id, on, nodes, control.guests_on(shown.id)) or UNSET
+    shown.peers = peers(shown.id, on, nodes, control.attachments_on(shown.id)) or UNSET
     if verbose:
         shown.services = services(shown, on, await control.list_services({}), nodes) or UNSET
 

@@ -6,16 +6,16 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from api.server.routers.recovery import Losses, Rebuilt, Unknown
+from api.server.routers.recovery import Losses, Rebuilt, UnknownContainer
 from daemon.engine import Engine
-from worker.engine.database.mirror import Copies
+from worker.engine.database.mirror import Mirror
 from worker.engine.database.recovery import last_recovery
 
 HOMES = ("", "plugins", "swarm")
 """Directories of the data root with records."""
 
 
-class Lost:
+class Recovery:
     """Satisfies `api.server.routers.recovery.RecoveryBackend`."""
 
     def __init__(self, data_root: Path, engine: Engine) -> None:
@@ -25,7 +25,9 @@ class Lost:
     async def losses(self) -> Losses:
         rebuilt = await asyncio.to_thread(lambda: list(_rebuilt(self._data_root)))
         found = await self._engine.containers.unknown.list()
-        unknown = [Unknown(id=each.id, path=str(each.path), running=each.running, bytes=each.bytes) for each in found]
+        unknown = [
+            UnknownContainer(id=each.id, path=str(each.path), running=each.running, bytes=each.bytes) for each in found
+        ]
         return Losses(rebuilt=rebuilt, unknown=unknown)
 
     async def remove_unknown(self, ids: Sequence[str], *, everything: bool) -> Losses:
@@ -41,7 +43,7 @@ class Lost:
 
 def _rebuilt(data_root: Path) -> Iterator[Rebuilt]:
     for home in HOMES:
-        recovery = last_recovery(Copies(data_root / home / "records"))
+        recovery = last_recovery(Mirror(data_root / home / "records"))
         if recovery is not None:
             yield Rebuilt(
                 file=recovery.file,

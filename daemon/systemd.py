@@ -29,7 +29,7 @@ class ServiceManager:
         self.sockets = _passed()
         """Sockets held by the manager, also while no daemon runs."""
 
-    def tell(self, message: str) -> None:
+    def notify(self, message: str) -> None:
         """Send `READY=1` or `STOPPING=1`."""
         if not self._address.startswith(("/", "@")):
             return
@@ -45,7 +45,7 @@ class ServiceManager:
     async def ask_for_time(self) -> None:
         """Keep the manager from ending us by force, until this call is cancelled."""
         while True:
-            self.tell(f"EXTEND_TIMEOUT_USEC={3 * ASK_S * 1_000_000}")
+            self.notify(f"EXTEND_TIMEOUT_USEC={3 * ASK_S * 1_000_000}")
             await asyncio.sleep(ASK_S)
 
 
@@ -55,17 +55,17 @@ async def host_ends() -> bool:
         return False
     try:
         async with asyncio.timeout(ASK_S):
-            asked = await asyncio.create_subprocess_exec(
+            process = await asyncio.create_subprocess_exec(
                 *("systemctl", "is-system-running"),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.DEVNULL,
             )
-            answer, _ = await asked.communicate()
+            response, _ = await process.communicate()
     except (OSError, TimeoutError) as error:
         log.warning("systemd does not say whether this host goes down, containers run on error=%s", error)
         return False
-    return answer.strip() == b"stopping"
+    return response.strip() == b"stopping"
 
 
 def _passed() -> list[socket.socket]:

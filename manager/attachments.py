@@ -13,7 +13,7 @@ from api.errors import Forbidden, Unavailable
 from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest, DetachResponse
 from api.types.levels import Need
-from api.types.objects import Guest, Node, Service, SwarmNetwork, Task
+from api.types.objects import Attachment, Node, Service, SwarmNetwork, Task
 from base.ids import swarm_id
 from manager.allocator.networks import Addresses, Exhausted
 from manager.controlapi.featurelevel import check_level
@@ -23,7 +23,7 @@ from manager.store.transitions import Component
 from manager.store.view import View
 
 
-class Guests:
+class Attachments:
     """Answers nodes. On other managers than the leader the store refuses, and the node asks the next manager."""
 
     def __init__(self, store: Store, node_id: str) -> None:
@@ -49,10 +49,10 @@ class Guests:
                 return AttachResponse(
                     network_id=network.id, network_name=network.spec.name, address="", made=network.spec
                 )
-            guest = place(view, network, request, peer.node_id)
-            if guest != view.get(Guest, guest.id):
-                batch.put(guest)
-            address = guest.address.partition("/")[0]
+            attachment = new_attachment(view, network, request, peer.node_id)
+            if attachment != view.get(Attachment, attachment.id):
+                batch.put(attachment)
+            address = attachment.address.partition("/")[0]
             return AttachResponse(network_id=network.id, network_name=network.spec.name, address=address)
 
         return await self._store.update(Component.DISPATCHER, change)
@@ -61,9 +61,9 @@ class Guests:
         """Take places back; missing places are fine."""
 
         def change(batch: Batch) -> None:
-            for guest in batch.view.guests_on_node(peer.node_id):
-                if guest.id in request.ids:
-                    batch.delete(guest)
+            for attachment in batch.view.attachments_on_node(peer.node_id):
+                if attachment.id in request.ids:
+                    batch.delete(attachment)
 
         await self._store.update(Component.DISPATCHER, change)
         return DetachResponse()
@@ -78,20 +78,20 @@ def check_attachable(network: SwarmNetwork) -> None:
         raise Unavailable(f"network {name} has no addresses yet; try again in a moment")
 
 
-def place(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str) -> Guest:
+def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str) -> Attachment:
     """The container's new place. Pure but for the new id."""
     known = next(
         (
-            guest
-            for guest in view.guests_on_node(node_id)
-            if (guest.network_id, guest.container_id) == (network.id, request.container_id)
+            attachment
+            for attachment in view.attachments_on_node(node_id)
+            if (attachment.network_id, attachment.container_id) == (network.id, request.container_id)
         ),
         None,
     )
     if known is not None and request.address in ("", known.address.partition("/")[0]):
         return msgspec.structs.replace(known, name=request.name, aliases=request.aliases)
     networks, nodes = view.all(SwarmNetwork), view.all(Node)
-    addresses = Addresses(networks, view.all(Service), view.all(Task), nodes, guests=view.all(Guest))
+    addresses = Addresses(networks, view.all(Service), view.all(Task), nodes, attachments=view.all(Attachment))
     if request.address:
         address: str | Exhausted = addresses.take_this(network.id, request.address)
     else:
@@ -100,7 +100,7 @@ def place(view: View, network: SwarmNetwork, request: AttachRequest, node_id: st
         raise Unavailable(f"no available IPv4 addresses on network {network.spec.name}")
     if known is not None:
         return msgspec.structs.replace(known, name=request.name, aliases=request.aliases, address=address)
-    return Guest(
+    return Attachment(
         id=swarm_id(),
         network_id=network.id,
         node_id=node_id,

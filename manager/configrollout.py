@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 _VERSION = re.compile(r"(?:[._-]v?\d+)+$")
 
 
-class Follower:
+class ConfigRollout:
     """The leader's loop."""
 
     def __init__(self, store: Store) -> None:
@@ -43,19 +43,19 @@ class Follower:
 def _step(batch: Batch) -> str:
     """Move a service, or mark finished payloads. Returns the text of this step, "" if nothing is left."""
     for kind in TYPES:
-        for payload in batch.view.payloads(kind):
-            if FOLLOW not in payload.spec.labels or payload.followed:
+        for dependency in batch.view.dependencies(kind):
+            if FOLLOW not in dependency.spec.labels or dependency.followed:
                 continue
-            older = earlier(batch.view, kind, payload)
+            older = earlier(batch.view, kind, dependency)
             for service in batch.view.all(Service):
-                spec = moved(service, kind, older, payload)
+                spec = moved(service, kind, older, dependency)
                 if spec is not service.spec:
                     batch.put(
                         msgspec.structs.replace(service, spec=spec, previous_spec=service.spec, update_status=None)
                     )
-                    return f"service={service.id} {kind}={payload.spec.name}"
-            batch.put(msgspec.structs.replace(payload, followed=True))
-            return f"{kind}={payload.spec.name} done"
+                    return f"service={service.id} {kind}={dependency.spec.name}"
+            batch.put(msgspec.structs.replace(dependency, followed=True))
+            return f"{kind}={dependency.spec.name} done"
     return ""
 
 
@@ -64,25 +64,25 @@ def stem(name: str) -> str:
     return _VERSION.sub("", name)
 
 
-def earlier(view: View, kind: Kind, payload: Secret | Config) -> set[str]:
+def earlier(view: View, kind: Kind, dependency: Secret | Config) -> set[str]:
     """The ids of a new version's predecessors: the payload named in its label, or all older versions of its name."""
-    named = payload.spec.labels[FOLLOW]
+    named = dependency.spec.labels[FOLLOW]
     return {
         other.id
-        for other in view.payloads(kind)
-        if other.id != payload.id
-        and other.meta.created_at < payload.meta.created_at
-        and (other.spec.name == named if named != "true" else stem(other.spec.name) == stem(payload.spec.name))
+        for other in view.dependencies(kind)
+        if other.id != dependency.id
+        and other.meta.created_at < dependency.meta.created_at
+        and (other.spec.name == named if named != "true" else stem(other.spec.name) == stem(dependency.spec.name))
     }
 
 
-def moved(service: Service, kind: Kind, older: set[str], payload: Secret | Config) -> ServiceSpec:
+def moved(service: Service, kind: Kind, older: set[str], dependency: Secret | Config) -> ServiceSpec:
     """The service's spec with the new version in place of older versions, as the same files; unchanged without any."""
     template = service.spec.task_template
     container = template.container_spec
     if kind == "secret":
         secrets = [
-            msgspec.structs.replace(each, secret_id=payload.id, secret_name=payload.spec.name)
+            msgspec.structs.replace(each, secret_id=dependency.id, secret_name=dependency.spec.name)
             if each.secret_id in older
             else each
             for each in container.secrets
@@ -90,7 +90,7 @@ def moved(service: Service, kind: Kind, older: set[str], payload: Secret | Confi
         changed = msgspec.structs.replace(container, secrets=secrets)
     else:
         configs = [
-            msgspec.structs.replace(each, config_id=payload.id, config_name=payload.spec.name)
+            msgspec.structs.replace(each, config_id=dependency.id, config_name=dependency.spec.name)
             if each.config_id in older
             else each
             for each in container.configs

@@ -38,13 +38,13 @@ def service_settled(view: View, service: Service) -> bool:
 
 def node_settled(view: View, node: Node) -> bool:
     """Whether the node is ready and has its gate of the routing mesh."""
-    return node.status.state is NodeState.READY and _has_gate(view, node)
+    return node.status.state is NodeState.READY and _has_ingress_endpoint(view, node)
 
 
-def _has_gate(view: View, node: Node) -> bool:
+def _has_ingress_endpoint(view: View, node: Node) -> bool:
     """Whether the node's gate is on the present ingress network, or removed if there is no such network."""
-    gates = [attachment.network_id for attachment in node.attachments]
-    return gates == [_ingress(view)] or (view.without_mesh and not gates)
+    ingress_endpoints = [attachment.network_id for attachment in node.attachments]
+    return ingress_endpoints == [_ingress(view)] or (view.without_mesh and not ingress_endpoints)
 
 
 def _ingress(view: View) -> str:
@@ -52,7 +52,7 @@ def _ingress(view: View) -> str:
     return network.id if network is not None else ""
 
 
-class Settling:
+class Convergence:
     """Wraps operations on the leader."""
 
     def __init__(self, store: Store) -> None:
@@ -79,7 +79,7 @@ class Settling:
                 network = view.get(SwarmNetwork, network_id)
                 if network is None or not network.spec.ingress:
                     return network is None or network.allocated
-                return all(_has_gate(view, node) for node in view.all(Node))
+                return all(_has_ingress_endpoint(view, node) for node in view.all(Node))
 
             await self._until(allocated)
             return network_id

@@ -16,11 +16,11 @@ from raft.core.messages import NOBODY
 from raft.status import LeadershipChange
 
 KINDS = {"services": "service", "nodes": "node", "networks": "network", "secrets": "secret", "configs": "config"}
-Tell = Callable[[str, str, str, Mapping[str, str]], None]
+Emit = Callable[[str, str, str, Mapping[str, str]], None]
 """Kind, action, id and attributes of an event."""
 
 
-async def tell_changes(store: Store, tell: Tell) -> None:
+async def emit_changes(store: Store, emit: Emit) -> None:
     """Tell the changes from now on, until cancelled; also missed changes, found in a snapshot."""
     async with store.watch(KINDS) as watch:
         known = _objects(store.view())
@@ -35,10 +35,10 @@ async def tell_changes(store: Store, tell: Tell) -> None:
                 else:
                     known[change.table, change.id] = change.new
                 if is_news(change):
-                    tell(KINDS[change.table], action_of(change), change.id, attributes_of(change))
+                    emit(KINDS[change.table], action_of(change), change.id, attributes_of(change))
 
 
-async def tell_leaders(leaderships: AsyncIterator[LeadershipChange], store: Store, tell: Tell) -> None:
+async def emit_leader_changes(leaderships: AsyncIterator[LeadershipChange], store: Store, emit: Emit) -> None:
     """The store does not know the leading manager; a change of the leader is an update of both nodes."""
     leader = NOBODY
     async for change in leaderships:
@@ -50,11 +50,15 @@ async def tell_leaders(leaderships: AsyncIterator[LeadershipChange], store: Stor
         by_raft_id = {node.manager_status.raft_id: node for node in store.view().all(Node) if node.manager_status}
         for raft_id, leads in ((before, False), (leader, True)):
             if (node := by_raft_id.get(raft_id)) is not None:
-                told = {"name": _name(node), "leader.old": str(not leads).lower(), "leader.new": str(leads).lower()}
-                tell("node", "update", node.id, told)
+                attributes = {
+                    "name": _name(node),
+                    "leader.old": str(not leads).lower(),
+                    "leader.new": str(leads).lower(),
+                }
+                emit("node", "update", node.id, attributes)
 
 
-async def tell_reachability(silences: AsyncIterator[Silent], store: Store, tell: Tell) -> None:
+async def emit_reachability(silences: AsyncIterator[Silent], store: Store, emit: Emit) -> None:
     """Managers gone and back: the leader's connections to them tell, and the store knows nothing of these."""
     before: Silent | None = None
     async for now in silences:
@@ -62,8 +66,8 @@ async def tell_reachability(silences: AsyncIterator[Silent], store: Store, tell:
             for node_id in sorted(before ^ now):
                 if (node := store.view().get(Node, node_id)) is not None:
                     words = ("unreachable", "reachable") if node_id in before else ("reachable", "unreachable")
-                    told = {"name": _name(node), "reachability.old": words[0], "reachability.new": words[1]}
-                    tell("node", "update", node_id, told)
+                    attributes = {"name": _name(node), "reachability.old": words[0], "reachability.new": words[1]}
+                    emit("node", "update", node_id, attributes)
         before = now
 
 
@@ -73,8 +77,8 @@ def _objects(view: View) -> dict[tuple[str, str], Any]:
         "services": view.all(Service),
         "nodes": view.all(Node),
         "networks": view.all(SwarmNetwork),
-        "secrets": view.payloads("secret"),
-        "configs": view.payloads("config"),
+        "secrets": view.dependencies("secret"),
+        "configs": view.dependencies("config"),
     }
     return {(table, item.id): item for table, items in tables.items() for item in items}
 

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from base.atomicfile import sync_directory, write_durably
-from base.mirroredfile import Twice, aside_name
+from base.mirroredfile import MirroredFile, aside_name
 from ca.autolock import FILE as LOCK_FILE
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from manager.cluster import raftkeys
 from manager.cluster.logfiles import ASIDE_PATTERN, KEYS, LOCK, LOG_FILE, PARTS, logs_set_aside
 from manager.manager import CERTIFICATES
@@ -30,7 +30,7 @@ def set_aside(state_dir: Path) -> None:
         return
     aside = _free_name(state_dir)
     for name, suffix in ((raftkeys.FILE, KEYS), (LOCK_FILE, LOCK)):
-        _keep(Twice.beside(state_dir / CERTIFICATES, name), _part(aside, suffix))
+        _keep(MirroredFile.beside(state_dir / CERTIFICATES, name), _part(aside, suffix))
     # The database goes first: without the other files it would be an older log without any sign of its age.
     for part in parts:
         _part(path, part).rename(_part(aside, part))
@@ -52,14 +52,14 @@ def move_out(state_dir: Path) -> None:
         log.warning("raft log of the former swarm kept file=%s", target)
 
 
-def reseal(state_dir: Path, vault: Vault) -> None:
+def reseal(state_dir: Path, sealer: KeySealer) -> None:
     """Autolock was turned on, or its key has changed: the present unlock key, and no other, opens the logs that this
     manager has set aside. Keys that are sealed by an earlier lock stay as they are."""
-    lock = next(iter(Twice.beside(state_dir / CERTIFICATES, LOCK_FILE).contents()), None)
+    lock = next(iter(MirroredFile.beside(state_dir / CERTIFICATES, LOCK_FILE).contents()), None)
     if lock is None:
         return
     for path in state_dir.glob(ASIDE_PATTERN + KEYS):
-        sealed = raftkeys.sealed_again(path.read_bytes(), vault)
+        sealed = raftkeys.sealed_again(path.read_bytes(), sealer)
         if sealed is not None:
             write_durably(path.with_suffix(LOCK), lock)
             write_durably(path, sealed)

@@ -34,33 +34,33 @@ from api.rpc.swarm_methods import (
 from api.types.dispatch import RaftJoinRequest, RaftJoinResponse, RaftLeaveRequest, RaftLeaveResponse
 from api.types.levels import LEVEL
 from api.types.objects import Cluster, Node
-from api.types.overview import Trouble
+from api.types.overview import Problem
 from base.clock import Clock
 from base.hostport import joined, split
 from ca.authorities import Authorities
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from ca.identity import Identity
 from ca.server import CaServer
 from ca.tls import ServerTls, channel
 from ca.tokens import new_token
 from manager import operations as ops
 from manager.allocator.loop import Allocator
-from manager.attachments import Guests
+from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
-from manager.cluster.bootstrap import Founding, own_identity
-from manager.cluster.castore import Registry
+from manager.cluster.bootstrap import Bootstrap, own_identity
+from manager.cluster.castore import CaStore
 from manager.cluster.logfiles import LOG_FILE
 from manager.cluster.membership import Membership, new_raft_id
 from manager.cluster.raftconfig import DEFAULT, raft_settings
 from manager.cluster.raftkeys import RaftKeys
 from manager.cluster.roles import role_now
 from manager.cluster.rootrotation import RootKeeper
-from manager.configrollout import Follower
+from manager.configrollout import ConfigRollout
 from manager.controlapi.control import Control
-from manager.controlapi.mutations import Writes
-from manager.controlapi.secrets import PayloadWrites
-from manager.convergence import Settling
-from manager.cron.loop import Timekeeper
+from manager.controlapi.mutations import Mutations
+from manager.controlapi.secrets import DependencyMutations
+from manager.convergence import Convergence
+from manager.cron.loop import CronLoop
 from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.forward import LeaderLink
 from manager.leadership import Leadership, Loops
@@ -68,13 +68,13 @@ from manager.logs import ServiceLogs
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
-from manager.overview.nodehealth import Lookout
+from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Split
-from manager.overview.watch import Pictures
+from manager.overview.watch import OverviewWatch
 from manager.scheduler.loop import Scheduler
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.tunnels import Visits
+from manager.tunnels import Tunnels
 from raft.errors import LogRolledBack, NotLeader
 from raft.node import RaftConfig, RaftNode
 from raft.storage.highwater import mark_as_rolled_back
@@ -92,9 +92,9 @@ VOTE_S, VOTE_POLL_S = 5.0, 0.05
 ADDRESS_POLL_S = 1.0
 
 
-def raft_keys(state_dir: Path, clock: Clock, vault: Vault | None = None) -> RaftKeys:
+def raft_keys(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> RaftKeys:
     """The keys of the log in a node's state directory. Blocks; raises as `RaftKeys`."""
-    return RaftKeys(state_dir / CERTIFICATES, clock, log_exists=(state_dir / LOG_FILE).exists(), vault=vault)
+    return RaftKeys(state_dir / CERTIFICATES, clock, log_exists=(state_dir / LOG_FILE).exists(), sealer=sealer)
 
 
 class ManagerConfig(msgspec.Struct, frozen=True):
@@ -115,13 +115,13 @@ class Manager:
         identity: Identity,
         clock: Clock,
         *,
-        founding: Founding | None = None,
+        founding: Bootstrap | None = None,
         join_addrs: tuple[str, ...] = (),
-        vault: Vault | None = None,
+        sealer: KeySealer | None = None,
     ) -> None:
         """
         Args:
-            vault: seals the keys of the log, if the swarm has autolock.
+            sealer: seals the keys of the log, if the swarm has autolock.
             founding: the swarm to found, without a log.
             join_addrs: managers to ask for membership, without a log and without a swarm to found.
         """
@@ -130,7 +130,7 @@ class Manager:
         self._clock = clock
         self._founding = founding
         self._join_addrs = join_addrs
-        self._vault = vault
+        self._sealer = sealer
         self._tls = ServerTls(identity, Authorities.root_only(identity.cluster_id, identity.root_pem), clock)
         self._transport = GrpcTransport(
             channel_factory=self._channel, own_addr=config.advertise_addr, allow=self._speaks_for
@@ -155,14 +155,14 @@ class Manager:
         return self._running().dispatcher
 
     @property
-    def lookout(self) -> Lookout:
+    def node_health(self) -> NodeHealth:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().lookout
+        return self._running().node_health
 
-    def troubles(self) -> list[Trouble]:
+    def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
         parts = self._running()
-        return parts.pictures.troubles(parts.dispatcher.uses())
+        return parts.overview_watch.problems(parts.dispatcher.usages())
 
     def counts(self) -> tuple[int, int]:
         """(nodes, managers) as known here, for `docker info`; no barrier."""
@@ -203,7 +203,7 @@ class Manager:
 
     async def settled(self) -> None:
         """Wait (not for long) until this node's own record has come to rest, and Raft counts on its vote."""
-        await Settling(self.store).node(self._identity.node_id)
+        await Convergence(self.store).node(self._identity.node_id)
         with suppress(TimeoutError):
             async with asyncio.timeout(VOTE_S):
                 while (member := self.raft.status().members.get(self.raft.raft_id)) is None or member.learner:
@@ -252,17 +252,17 @@ class Manager:
         storage = await asyncio.to_thread(self._open_log)
         new = storage.raft_id() is None
         server = new_server()
-        gate = _Gate()
-        server.add_generic_rpc_handlers((gate,))
+        handler = _LateHandler()
+        server.add_generic_rpc_handlers((handler,))
         try:
             await self._listen(server)
             raft_id = storage.raft_id() or (new_raft_id() if self._founding is not None else await self._ask_to_join())
             parts = self._parts = self._compose(raft_id, storage)
             handlers = self._handlers(parts)
             ours = {method: entry for method, entry in handlers.items() if entry[0] == MANAGERS}
-            gate.open(service(ours, verify=self._verify_manager))
+            handler.open(service(ours, verify=self._verify_manager))
             rest = {method: entry for method, entry in handlers.items() if method not in ours}
-            gate.open(service(rest, verify=self._tls.verify))
+            handler.open(service(rest, verify=self._tls.verify))
             await self._serve(parts, ready, new)
         except LogRolledBack:
             mark_as_rolled_back(storage.path)
@@ -277,7 +277,7 @@ class Manager:
 
     def _open_log(self) -> SqliteStorage:
         path = self._config.state_dir / LOG_FILE
-        self._keys = raft_keys(self._config.state_dir, self._clock, self._vault)
+        self._keys = raft_keys(self._config.state_dir, self._clock, self._sealer)
         return SqliteStorage(path, self._keys.ring)
 
     async def resign(self) -> None:
@@ -315,21 +315,24 @@ class Manager:
             found_at=self._config.advertise_addr if self._founding is not None else "",
         )
         self.store.bind(raft)
-        membership = Membership(self.store, raft, self._transport.answers_elsewhere)
-        writes = Writes(self.store, membership, new_token, self._identity.node_id)
+        membership = Membership(self.store, raft, self._transport.responds_elsewhere)
+        writes = Mutations(self.store, membership, new_token, self._identity.node_id)
         link = LeaderLink(raft, self._channel, self._heard_of_move)
-        settling = Settling(self.store).handlers(writes.handlers())
-        keepers = {**RootKeeper(self.store).handlers(), **PayloadWrites(self.store).handlers()}
+        settling = Convergence(self.store).handlers(writes.handlers())
+        keepers = {**RootKeeper(self.store).handlers(), **DependencyMutations(self.store).handlers()}
         dispatcher = Dispatcher(self.store, lambda: _not_leader(raft), self.rival_addr)
-        ours: ops.Handlers = {ops.Summon: dispatcher.summons.summon, ops.GetUses: dispatcher.get_uses}
+        ours: ops.Handlers = {
+            ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
+            ops.GetUsage: dispatcher.get_usage,
+        }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
-        lookout = Lookout(self.store, link.execute)
-        pictures = Pictures(self.store, lambda: raft.status().leader_id, lookout, self._split)
-        visits = Visits(self._config.advertise_addr, link.execute)
-        control = Control(self.store, link, self._identity.node_id, logs, pictures, visits)
-        registry = Registry(self.store, link)
-        guests = Guests(self.store, self._identity.node_id)
+        node_health = NodeHealth(self.store, link.execute)
+        overview_watch = OverviewWatch(self.store, lambda: raft.status().leader_id, node_health, self._split)
+        tunnels = Tunnels(self._config.advertise_addr, link.execute)
+        control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels)
+        registry = CaStore(self.store, link)
+        attachments = Attachments(self.store, self._identity.node_id)
         return _Parts(
             raft,
             link,
@@ -337,10 +340,10 @@ class Manager:
             dispatcher,
             control,
             CaServer(registry, self._clock),
-            guests,
-            lookout,
-            pictures,
-            visits,
+            attachments,
+            node_health,
+            overview_watch,
+            tunnels,
         )
 
     def _handlers(self, parts: _Parts) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
@@ -348,12 +351,12 @@ class Manager:
             **self._transport.handlers(),
             **parts.dispatcher.handlers(),
             **parts.ca.handlers(),
-            **parts.visits.handlers(),
+            **parts.tunnels.handlers(),
             RAFT_JOIN: (MANAGERS, self._join),
             RAFT_LEAVE: (MANAGERS, self._leave),
             CONTROL_CALL: (MANAGERS, parts.link.serve),
-            DISPATCHER_ATTACH: (NODES, parts.guests.attach),
-            DISPATCHER_DETACH: (NODES, parts.guests.detach),
+            DISPATCHER_ATTACH: (NODES, parts.attachments.attach),
+            DISPATCHER_DETACH: (NODES, parts.attachments.detach),
         }
 
     def _loops(self, parts: _Parts) -> Loops:
@@ -362,9 +365,9 @@ class Manager:
             "scheduler": Scheduler(self.store).run,
             "orchestrator": Orchestrator(self.store).run,
             "rebalancer": Rebalancer(self.store).run,
-            "timekeeper": Timekeeper(self.store).run,
+            "timekeeper": CronLoop(self.store).run,
             "scaler": Scaler(self.store, parts.dispatcher).run,
-            "follower": Follower(self.store).run,
+            "follower": ConfigRollout(self.store).run,
             "reaper": Reaper(self.store).run,
             "dispatcher": parts.dispatcher.run,
             "membership": parts.membership.run,
@@ -382,9 +385,9 @@ class Manager:
                     await asyncio.to_thread(self._keys.prune)
                 group.create_task(leadership.run(), name="manager/leadership")
                 group.create_task(self._follow_cluster(parts.raft), name="manager/cluster")
-                group.create_task(self._tell_address(parts), name="manager/address")
-                group.create_task(parts.lookout.run(), name="manager/lookout")
-                group.create_task(parts.pictures.run(), name="manager/pictures")
+                group.create_task(self._report_address(parts), name="manager/address")
+                group.create_task(parts.node_health.run(), name="manager/lookout")
+                group.create_task(parts.overview_watch.run(), name="manager/pictures")
                 group.create_task(self._say_when_ready(ready, new), name="manager/ready")
                 group.create_task(
                     _until_removed(parts.raft, self.store, self._identity.node_id), name="manager/removal"
@@ -429,7 +432,7 @@ class Manager:
                     known = cluster
                 await watch.next()
 
-    async def _tell_address(self, parts: _Parts) -> None:
+    async def _report_address(self, parts: _Parts) -> None:
         """Whenever the log has another address for this member: tell the leader our address.
 
         Nobody reaches a moved member: it may know neither the leader nor the commit index. So it asks all members known
@@ -487,8 +490,8 @@ class Manager:
             raise errors.InvalidArgument(f"{request.addr!r} is not host:port")
         addr = request.addr if host not in ("", "0.0.0.0", "::") else joined(host_of(peer.address), port)
         joiner = ops.JoinMember(node_id=peer.node_id, addr=addr, level=request.level)
-        answer: RaftJoinResponse = await self._running().link.execute(joiner)
-        return answer
+        response: RaftJoinResponse = await self._running().link.execute(joiner)
+        return response
 
     async def _leave(self, request: RaftLeaveRequest, peer: Peer) -> RaftLeaveResponse:
         if request.node_id != peer.node_id:
@@ -537,13 +540,13 @@ class _Parts(msgspec.Struct, frozen=True):
     dispatcher: Dispatcher
     control: Control
     ca: CaServer
-    guests: Guests
-    lookout: Lookout
-    pictures: Pictures
-    visits: Visits
+    attachments: Attachments
+    node_health: NodeHealth
+    overview_watch: OverviewWatch
+    tunnels: Tunnels
 
 
-class _Gate(grpc.GenericRpcHandler):  # type: ignore[misc]
+class _LateHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
     """The server must be up before a joiner knows its Raft id; until the services exist, calls find none."""
 
     def __init__(self) -> None:

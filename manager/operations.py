@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
-from api.types.secret import Kind, PayloadSpec
+from api.types.secret import DependencySpec, Kind
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.tunnel import VisitOrder
-from api.types.usage import NodeUse
+from api.types.tunnel import TunnelRequest
+from api.types.usage import NodeUsage
 
 
 class Operation(Record, frozen=True, kw_only=True):
@@ -47,19 +47,19 @@ class RemoveNetwork(Operation, frozen=True, kw_only=True):
     ref: str
 
 
-class CreatePayload(Operation, frozen=True, kw_only=True):
+class CreateDependency(Operation, frozen=True, kw_only=True):
     kind: Kind
-    spec: PayloadSpec
+    spec: DependencySpec
 
 
-class UpdatePayload(Operation, frozen=True, kw_only=True):
+class UpdateDependency(Operation, frozen=True, kw_only=True):
     kind: Kind
     ref: str
-    spec: PayloadSpec
+    spec: DependencySpec
     version: int
 
 
-class RemovePayload(Operation, frozen=True, kw_only=True):
+class RemoveDependency(Operation, frozen=True, kw_only=True):
     kind: Kind
     ref: str
 
@@ -120,11 +120,11 @@ class RotateRoot(Operation, frozen=True, kw_only=True):
     """Begin to replace the swarm's root certificate and key (ca/rotation.py)."""
 
 
-class Summon(Operation, frozen=True, kw_only=True):
+class RequestTunnel(Operation, frozen=True, kw_only=True):
     """Have a node call a manager. Nothing is written down."""
 
     node_id: str
-    order: VisitOrder
+    order: TunnelRequest
 
 
 class GetMembers(Operation, frozen=True, kw_only=True):
@@ -138,14 +138,14 @@ class MemberState(Record, frozen=True, kw_only=True):
     """False for a joined member on its way to the end of the log."""
 
 
-class GetUses(Operation, frozen=True, kw_only=True):
+class GetUsage(Operation, frozen=True, kw_only=True):
     """The use of the nodes' hosts, from their reports to the leader. Leaders of an older release don't know this
     operation."""
 
 
 Members = dict[str, MemberState]
 """By Raft id, written as text (MessagePack maps and JSON agree on text keys)."""
-Uses = dict[str, NodeUse]
+Usages = dict[str, NodeUsage]
 """By node id."""
 
 _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
@@ -154,9 +154,9 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "RemoveService": (RemoveService, None),
     "CreateNetwork": (CreateNetwork, str),
     "RemoveNetwork": (RemoveNetwork, None),
-    "CreatePayload": (CreatePayload, str),
-    "UpdatePayload": (UpdatePayload, None),
-    "RemovePayload": (RemovePayload, None),
+    "CreatePayload": (CreateDependency, str),
+    "UpdatePayload": (UpdateDependency, None),
+    "RemovePayload": (RemoveDependency, None),
     "UpdateNode": (UpdateNode, None),
     "RemoveNode": (RemoveNode, None),
     "UpdateCluster": (UpdateCluster, None),
@@ -166,8 +166,8 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "MoveMember": (MoveMember, None),
     "RotateRoot": (RotateRoot, None),
     "GetMembers": (GetMembers, Members),
-    "GetUses": (GetUses, Uses),
-    "Summon": (Summon, None),
+    "GetUses": (GetUsage, Usages),
+    "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name
 stays when its class is renamed."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
 from base.clock import Clock
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from manager import logarchive
 from manager.cluster import raftkeys
 from manager.cluster.logfiles import LOG_FILE
@@ -21,9 +21,9 @@ from raft.errors import StorageCorrupt
 from raft.storage.sqlite import SqliteStorage
 
 
-def check_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> int:
-    """Read the whole log, with checksums and keys; returns its last index. Blocks; raises as `found_anew`."""
-    storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, vault).ring)
+def check_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> int:
+    """Read the whole log, with checksums and keys; returns its last index. Blocks; raises as `force_new_cluster`."""
+    storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, sealer).ring)
     try:
         if storage.raft_id() is None:
             raise NotFound("the raft log is empty: this node has not become a manager yet")
@@ -33,7 +33,7 @@ def check_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> int:
     return stored.entries[-1].index if stored.entries else stored.base_index
 
 
-def fault_of_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> str:
+def fault_of_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> str:
     """The reason against going on with a log after a restart; empty for a good log. Changes nothing; blocks.
 
     Only cheap checks: damaged entries are found by loading the log (`StorageCorrupt`).
@@ -42,7 +42,7 @@ def fault_of_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> s
     if _is_empty(path):  # opening an empty file would make a new log, and remove the remains of the old log beside it
         return f"{path} is missing or empty"
     try:
-        raft_keys(state_dir, clock, vault)
+        raft_keys(state_dir, clock, sealer)
         storage = SqliteStorage(path)
     except (StorageCorrupt, Internal, Unavailable, Unauthorized) as error:
         return error.message
@@ -56,11 +56,11 @@ def fault_of_log(state_dir: Path, clock: Clock, vault: Vault | None = None) -> s
         storage.close()
 
 
-def lay_log_aside(state_dir: Path, clock: Clock, vault: Vault | None = None) -> None:
+def lay_log_aside(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> None:
     """Rename an unusable log, so this node can join its managers as a new member; likewise unreadable keys. Blocks."""
     logarchive.set_aside(state_dir)
     try:
-        raft_keys(state_dir, clock, vault)
+        raft_keys(state_dir, clock, sealer)
     except (Internal, Unauthorized):
         raftkeys.set_aside(state_dir / CERTIFICATES)
 
@@ -71,12 +71,12 @@ def retire_log(state_dir: Path) -> None:
     raftkeys.forget(state_dir / CERTIFICATES)
 
 
-def addresses(state_dir: Path, clock: Clock, vault: Vault | None = None) -> tuple[str, list[str]]:
+def addresses(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> tuple[str, list[str]]:
     """This manager's address, and the others' addresses, by its log. Empty for an unreadable log; blocks."""
     if _is_empty(state_dir / LOG_FILE):
         return "", []
     try:
-        storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, vault).ring)
+        storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, sealer).ring)
         try:
             raft_id = storage.raft_id()
             members = recovery.latest_membership(storage.load()).all() if raft_id is not None else {}
@@ -87,16 +87,16 @@ def addresses(state_dir: Path, clock: Clock, vault: Vault | None = None) -> tupl
     return members.get(raft_id or 0, ""), [addr for member, addr in members.items() if member != raft_id]
 
 
-def found_anew(state_dir: Path, addr: str, clock: Clock, vault: Vault | None = None) -> None:
+def force_new_cluster(state_dir: Path, addr: str, clock: Clock, sealer: KeySealer | None = None) -> None:
     """Make the owner of this state the only manager, at `addr`. Durable on return; blocks.
 
     Raises the log's fault, and Unavailable for a missing key; nothing is changed then.
     """
     if _is_empty(state_dir / LOG_FILE):
         raise NotFound(f"{state_dir / LOG_FILE} is missing or empty: there is no raft log to begin anew from")
-    storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, vault).ring)
+    storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, sealer).ring)
     try:
-        recovery.found_anew(storage, addr)
+        recovery.force_new_cluster(storage, addr)
     finally:
         storage.close()
 

@@ -16,7 +16,7 @@ SHORT_S: Final = 0.005
 """Shorter work needs no rest."""
 
 
-class Pace:
+class Throttle:
     """The pace of a loop."""
 
     def __init__(self) -> None:

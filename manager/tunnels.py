@@ -15,9 +15,9 @@ from typing import Any
 from api import errors
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
-from api.rpc.swarm_methods import NODES, VISIT_GIVE, VISIT_TAKE
+from api.rpc.swarm_methods import NODES, TUNNEL_RECEIVE, TUNNEL_SEND
 from api.types.objects import Node, NodeState, Task
-from api.types.tunnel import BYTES_MAX, VisitGive, VisitGiven, VisitOrder, VisitTake, VisitTaken
+from api.types.tunnel import BYTES_MAX, TunnelReceive, TunnelReceived, TunnelRequest, TunnelSend, TunnelSent
 from manager import operations as ops
 from manager.store.view import View
 
@@ -25,14 +25,14 @@ CALLED_S = 10.0
 """So long a node has to call."""
 
 
-class Visit:
+class Tunnel:
     """The connection at the client's manager."""
 
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
         self.called = asyncio.Event()
         self._given: asyncio.Queue[bytes | None] = asyncio.Queue(1)
-        self._wanted: asyncio.Queue[VisitTaken] = asyncio.Queue(1)
+        self._wanted: asyncio.Queue[TunnelReceived] = asyncio.Queue(1)
         self._closed = asyncio.Event()
 
     async def read(self) -> bytes:
@@ -45,7 +45,7 @@ class Visit:
     async def write(self, data: bytes) -> None:
         """Empty: no more follows."""
         for at in range(0, len(data) or 1, BYTES_MAX):
-            await self._wanted.put(VisitTaken(data=data[at : at + BYTES_MAX]))
+            await self._wanted.put(TunnelReceived(data=data[at : at + BYTES_MAX]))
 
     def close(self) -> None:
         self._closed.set()
@@ -55,7 +55,7 @@ class Visit:
         if not self._closed.is_set():
             await self._until_closed(self._given.put(data))
 
-    async def take(self) -> VisitTaken:
+    async def take(self) -> TunnelReceived:
         """For the node, which always waits here: so its end is noticed."""
         self.called.set()
         try:
@@ -65,7 +65,7 @@ class Visit:
                 self._given.get_nowait()
             self._given.put_nowait(None)
             raise
-        return taken or VisitTaken(closed=True)
+        return taken or TunnelReceived(closed=True)
 
     async def _until_closed(self, work: Awaitable[Any]) -> Any:
         """None when the client has left."""
@@ -81,21 +81,21 @@ async def _awaited(work: Awaitable[Any]) -> Any:
     return await work
 
 
-class Visits:
+class Tunnels:
     """All visits of a manager."""
 
     def __init__(self, addr: str, execute: Callable[[ops.Operation], Awaitable[Any]]) -> None:
         """`addr`: this manager's address for nodes; `execute`: runs an operation on the leader."""
         self._addr = addr
         self._execute = execute
-        self._visits: dict[str, Visit] = {}
+        self._tunnels: dict[str, Tunnel] = {}
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.service`."""
-        return {VISIT_GIVE: (NODES, self._give), VISIT_TAKE: (NODES, self._take)}
+        return {TUNNEL_SEND: (NODES, self._give), TUNNEL_RECEIVE: (NODES, self._take)}
 
     @asynccontextmanager
-    async def open(self, view: View, task: Task) -> AsyncIterator[Visit]:
+    async def open(self, view: View, task: Task) -> AsyncIterator[Tunnel]:
         """A connection to the engine of the task's container. Raises Conflict without a container, Unavailable if its
         node does not call."""
         node = view.get(Node, task.node_id) if task.node_id else None
@@ -104,32 +104,32 @@ class Visits:
         name = node.description.hostname if node.description is not None else node.id
         if node.status.state is not NodeState.READY:
             raise errors.Unavailable(f"node {name} is {node.status.state.value}")
-        visit_id, visit = secrets.token_hex(16), Visit(node.id)
-        self._visits[visit_id] = visit
+        tunnel_id, tunnel = secrets.token_hex(16), Tunnel(node.id)
+        self._tunnels[tunnel_id] = tunnel
         try:
-            order = VisitOrder(id=visit_id, addr=self._addr, container_id=task.status.container_id)
-            await self._execute(ops.Summon(node_id=node.id, order=order))
+            order = TunnelRequest(id=tunnel_id, addr=self._addr, container_id=task.status.container_id)
+            await self._execute(ops.RequestTunnel(node_id=node.id, order=order))
             try:
                 async with asyncio.timeout(CALLED_S):
-                    await visit.called.wait()
+                    await tunnel.called.wait()
             except TimeoutError:
                 raise errors.Unavailable(
                     f"node {name} does not call: it can't reach {self._addr}, or runs an older release"
                 ) from None
-            yield visit
+            yield tunnel
         finally:
-            del self._visits[visit_id]
-            visit.close()
+            del self._tunnels[tunnel_id]
+            tunnel.close()
 
-    async def _give(self, message: VisitGive, peer: Peer) -> VisitGiven:
+    async def _give(self, message: TunnelSend, peer: Peer) -> TunnelSent:
         await self._of(message.id, peer).give(message.data)
-        return VisitGiven()
+        return TunnelSent()
 
-    async def _take(self, message: VisitTake, peer: Peer) -> VisitTaken:
+    async def _take(self, message: TunnelReceive, peer: Peer) -> TunnelReceived:
         return await self._of(message.id, peer).take()
 
-    def _of(self, visit_id: str, peer: Peer) -> Visit:
-        visit = self._visits.get(visit_id)
-        if visit is None or visit.node_id != peer.node_id:
+    def _of(self, tunnel_id: str, peer: Peer) -> Tunnel:
+        tunnel = self._tunnels.get(tunnel_id)
+        if tunnel is None or tunnel.node_id != peer.node_id:
             raise errors.NotFound("nobody is there any more")
-        return visit
+        return tunnel

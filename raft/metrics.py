@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import msgspec
 
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 
 
-class Figures(msgspec.Struct):
+class Metrics(msgspec.Struct):
     """Counted from the member's start on."""
 
     proposals: int = 0
     """Entries proposed here."""
     leaders: int = 0
     """Number of changes to another leader, as seen by this member."""
-    commits: Durations = msgspec.field(default_factory=Durations)
+    commits: DurationHistogram = msgspec.field(default_factory=DurationHistogram)
     """From the proposal of an entry until its application here."""
-    snapshots: Durations = msgspec.field(default_factory=Durations)
+    snapshots: DurationHistogram = msgspec.field(default_factory=DurationHistogram)

@@ -25,7 +25,7 @@ from raft.core.messages import NOBODY, Entry, EntryKind, Message, Ready, Snapsho
 from raft.core.raft import Raft
 from raft.errors import LeadershipLost, LogRolledBack, NotLeader, fail
 from raft.interfaces import Applied, RaftConfig, StateMachine
-from raft.metrics import Figures
+from raft.metrics import Metrics
 from raft.reads import ReadPoints
 from raft.status import LeadershipChange, Member, Status, leadership_of, status_of
 from raft.storage.interfaces import Storage
@@ -83,7 +83,7 @@ class RaftNode:
         self._applied = 0
         self._applied_bytes = 0
         """Since the last snapshot."""
-        self.figures = Figures()
+        self.metrics = Metrics()
         self._proposals: dict[int, _Proposal] = {}
         self._reads = ReadPoints(self._ask_read_point, self._config.tick_s, rng)
         self._wake = asyncio.Event()
@@ -262,7 +262,7 @@ class RaftNode:
         if proposal is None:
             return
         if proposal.term == entry.term:
-            self.figures.commits.observe(asyncio.get_running_loop().time() - proposal.since)
+            self.metrics.commits.observe(asyncio.get_running_loop().time() - proposal.since)
         if proposal.waiter.done():
             return
         if proposal.term == entry.term:
@@ -278,7 +278,7 @@ class RaftNode:
         self._applied_bytes = 0
         term = core.log.term(self._applied)
         assert term is not None
-        with self.figures.snapshots.timed():
+        with self.metrics.snapshots.timed():
             snapshot = Snapshot(
                 index=self._applied,
                 term=term,
@@ -343,7 +343,7 @@ class RaftNode:
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[Applied] = loop.create_future()
         self._proposals[entry.index] = _Proposal(entry.term, waiter, loop.time())
-        self.figures.proposals += 1
+        self.metrics.proposals += 1
         if not self._gathering:
             self._gathering = True
             others = max(len(self._proposals), self._crowd) - 1
@@ -474,7 +474,7 @@ class RaftNode:
         if now == self._leadership:
             return
         if now.leader_id not in (NOBODY, self._last_leader):
-            self.figures.leaders += 1
+            self.metrics.leaders += 1
             self._last_leader = now.leader_id
         self._leadership = now
         self._leadership_changed.set()

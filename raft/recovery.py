@@ -13,7 +13,7 @@ from raft.errors import StorageCorrupt
 from raft.storage.interfaces import Storage
 
 
-def found_anew(storage: Storage, addr: str) -> None:
+def force_new_cluster(storage: Storage, addr: str) -> None:
     """Make the owner of this log the only voter, listening at `addr`. Durable on return.
 
     All other members count as removed, and a returning member without a quorum is told so (raft/core/removal.py). The

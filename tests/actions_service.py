@@ -64,7 +64,7 @@ class ActionsService:
     blocks: dict[tuple[str, str], bytes] = field(default_factory=dict)
     calls: list[str] = field(default_factory=list)
     signed_s: float = 60
-    trouble: int = 0
+    problem: int = 0
 
     def app(self) -> web.Application:
         app = web.Application(client_max_size=1 << 30)
@@ -124,8 +124,8 @@ class ActionsService:
     async def _asked(self, request: web.Request, *needed: str) -> tuple[dict[str, Any], dict[str, int]]:
         """The message, and the rights of its sender."""
         self.calls.append(request.path.rpartition("/")[2])
-        if self.trouble:
-            raise _refused(self.trouble, "unavailable", "there is trouble")
+        if self.problem:
+            raise _refused(self.problem, "unavailable", "there is trouble")
         kind, _, given = request.headers.get("Authorization", "").partition(" ")
         signed, _, signature = given.rpartition(".")
         if kind != "Bearer" or not hmac.compare_digest(_text(_signature(signed)), signature):

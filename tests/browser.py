@@ -224,7 +224,7 @@ class Tab:
         await self.run(f"document.querySelector({json.dumps(selector)}).select()")
         await self.type(text)
 
-    async def picture(self, path: Path, *, whole: bool = False) -> None:
+    async def overview(self, path: Path, *, whole: bool = False) -> None:
         """A PNG file of what is seen, or of the whole page."""
         found = await self.call("Page.captureScreenshot", format="png", captureBeyondViewport=whole)
         path.write_bytes(base64.b64decode(found["data"]))

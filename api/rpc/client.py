@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 import grpc
 
 from api.errors import Unavailable
-from api.rpc.errors import Silent, from_rpc
+from api.rpc.errors import NoResponse, from_rpc
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method
 
 Req = TypeVar("Req")
@@ -85,14 +85,14 @@ class Exchange(Generic[Req, Resp]):
             async with asyncio.timeout(timeout):
                 if not self._stream.done():
                     await self._stream.write(self._method.encode(request))
-                answer = await self._stream.read()
+                response = await self._stream.read()
         except TimeoutError:
-            raise Silent("the node did not answer in time") from None
+            raise NoResponse("the node did not answer in time") from None
         except grpc.aio.AioRpcError as error:
             raise from_rpc(error) from None
-        if answer is grpc.aio.EOF:
+        if response is grpc.aio.EOF:
             raise Unavailable("the node ended the exchange")
-        return self._method.decode_response(answer)
+        return self._method.decode_response(response)
 
     @property
     def ended(self) -> bool:
@@ -119,7 +119,7 @@ class Exchanges(Generic[Req, Resp]):
         """As the function `call`."""
         exchange = self._take()
         try:
-            answer = await exchange.call(request, timeout=timeout)
+            response = await exchange.call(request, timeout=timeout)
         except BaseException:  # cancelled too: the answer would be the next call's
             exchange.close()
             raise
@@ -127,7 +127,7 @@ class Exchanges(Generic[Req, Resp]):
             exchange.close()
         else:
             self._free.append(exchange)
-        return answer
+        return response
 
     def _take(self) -> Exchange[Req, Resp]:
         while self._free:

@@ -25,7 +25,7 @@ _WIRE: dict[type[errors.ShoalError], tuple[str, grpc.StatusCode]] = {
 renamed."""
 
 
-class Silent(errors.Unavailable):
+class NoResponse(errors.Unavailable):
     """The other side can't be reached, or did not answer in time. If the other side answers that a third party is
     silent, the error is a plain `Unavailable`."""
 
@@ -41,17 +41,17 @@ def to_status(error: errors.ShoalError) -> tuple[grpc.StatusCode, str]:
 
 
 def from_rpc(error: grpc.aio.AioRpcError) -> errors.ShoalError:
-    """The error kind a client raises for a failed call. A transport failure is `Silent`."""
+    """The error kind a client raises for a failed call. A transport failure is `NoResponse`."""
     name, _, message = (error.details() or "").partition(": ")
     if name in _KINDS:
         return _KINDS[name](message)
     if error.code() == grpc.StatusCode.CANCELLED:
         return errors.Cancelled("the call was cancelled")
     if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Silent("the node did not answer in time")
+        return NoResponse("the node did not answer in time")
     # Without our own kind, INTERNAL is gRPC's word for a stream broken during a message.
     if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL):
-        return Silent(f"the node can't be reached: {error.details()}")
+        return NoResponse(f"the node can't be reached: {error.details()}")
     if error.code() == grpc.StatusCode.UNIMPLEMENTED:
         return errors.NotSupported("the manager runs a release without this: upgrade all managers first")
     return errors.Internal(f"{error.code()}: {error.details()}")

@@ -145,14 +145,14 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
         message = _decoded(method, data) if method.shape is Shape.CLIENT_STREAM else method.decode_request(data)
         return handler(message, caller.peer)
 
-    async def answer(data: Any, context: grpc.aio.ServicerContext) -> bytes:
+    async def respond(data: Any, context: grpc.aio.ServicerContext) -> bytes:
         try:
             return method.encode(await begin(data, _shown(context)))
         except Exception as error:
             await _abort(context, method, error)
             raise
 
-    async def answer_stream(data: Any, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
+    async def respond_stream(data: Any, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
         try:
             # Closed here, not whenever the garbage collector comes: a session must end with its connection.
             async with aclosing(begin(data, _shown(context))) as messages:
@@ -162,7 +162,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
             await _abort(context, method, error)
             raise
 
-    async def answer_each(data: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
+    async def respond_each(data: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
         try:
             caller = _shown(context)
             async for request in data:
@@ -173,13 +173,13 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
 
     match method.shape:
         case Shape.UNARY:
-            return grpc.unary_unary_rpc_method_handler(answer)
+            return grpc.unary_unary_rpc_method_handler(respond)
         case Shape.SERVER_STREAM:
-            return grpc.unary_stream_rpc_method_handler(answer_stream)
+            return grpc.unary_stream_rpc_method_handler(respond_stream)
         case Shape.CLIENT_STREAM:
-            return grpc.stream_unary_rpc_method_handler(answer)
+            return grpc.stream_unary_rpc_method_handler(respond)
         case Shape.EXCHANGE:
-            return grpc.stream_stream_rpc_method_handler(answer_each)
+            return grpc.stream_stream_rpc_method_handler(respond_each)
 
 
 async def _decoded(method: Method[Any, Any], data: AsyncIterator[bytes]) -> AsyncIterator[Any]:

@@ -33,7 +33,7 @@ from api.types.dispatch import (
     UpdateTaskStatusResponse,
 )
 from api.types.logs import LogsMessage, LogsPublish, LogsTaken, LogsWanted
-from api.types.tunnel import VisitGive, VisitGiven, VisitTake, VisitTaken
+from api.types.tunnel import TunnelReceive, TunnelReceived, TunnelSend, TunnelSent
 
 WORKER: Final = "swarm-worker"
 MANAGER: Final = "swarm-manager"
@@ -62,8 +62,8 @@ DISPATCHER_DETACH: Final = Method("/shoal.Dispatcher/Detach", DetachRequest, Det
 LOGS_SUBSCRIBE: Final = Method("/shoal.Logs/Subscribe", LogsWanted, LogsMessage, Shape.SERVER_STREAM)
 LOGS_PUBLISH: Final = Method("/shoal.Logs/Publish", LogsPublish, LogsTaken, Shape.EXCHANGE)
 
-VISIT_GIVE: Final = Method("/shoal.Visits/Give", VisitGive, VisitGiven, Shape.EXCHANGE)
-VISIT_TAKE: Final = Method("/shoal.Visits/Take", VisitTake, VisitTaken, Shape.EXCHANGE)
+TUNNEL_SEND: Final = Method("/shoal.Visits/Give", TunnelSend, TunnelSent, Shape.EXCHANGE)
+TUNNEL_RECEIVE: Final = Method("/shoal.Visits/Take", TunnelReceive, TunnelReceived, Shape.EXCHANGE)
 
 CA_GET_ROOT: Final = Method("/shoal.CA/GetRootCA", GetRootCARequest, GetRootCAResponse)
 CA_ISSUE: Final = Method("/shoal.CA/IssueCertificate", IssueCertificateRequest, IssueCertificateResponse)

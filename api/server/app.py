@@ -18,10 +18,10 @@ from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
 from api.server import origins
-from api.server.authorization import Gate, answer_authorized, authorized
+from api.server.authorization import AuthzMiddleware, authorize_response, authorized
 from api.server.connection import Connection, ConnectionServer
 from api.server.errormap import status_of, words_of
-from api.server.hijack import Taken
+from api.server.hijack import Hijacked
 from api.server.http import Route, version_of
 from api.server.requestkeys import HEADERS, HIJACKED, STREAMING, VERSION
 from api.wire import versions
@@ -118,7 +118,7 @@ class App:
         self._changes = TaskOwner("api-changes")
         self.observe: Observe | None = None
         """Called for each answered request."""
-        self.gate: Gate | None = None
+        self.authz: AuthzMiddleware | None = None
         """Asked about each request, if set."""
         self._server: ConnectionServer | None = None
         self._listeners: list[asyncio.Server] = []
@@ -173,7 +173,7 @@ class App:
             response = self._failed(request, error)
         except Exception as error:  # noqa: BLE001 - whatever a handler raises becomes an answer, here and only here
             response = self._failed(request, error)
-        if isinstance(request.protocol, Connection) and not isinstance(response, Taken):
+        if isinstance(request.protocol, Connection) and not isinstance(response, Hijacked):
             request.protocol.not_taken_over(request._message)
         if not response.prepared:
             response.headers.update(request[HEADERS])
@@ -196,11 +196,11 @@ class App:
         request._match_info = match
         began = time.perf_counter()
         try:
-            if self.gate is None:
-                return await self._answered(route, request, path)
-            question = await authorized(self.gate, route, request)
-            response = await self._answered(route, request, path)
-            await answer_authorized(self.gate, question, route, response)
+            if self.authz is None:
+                return await self._respond(route, request, path)
+            question = await authorized(self.authz, route, request)
+            response = await self._respond(route, request, path)
+            await authorize_response(self.authz, question, route, response)
             return response
         finally:
             if self.observe is not None:
@@ -216,7 +216,7 @@ class App:
         if refused:
             raise errors.Forbidden(refused)
 
-    async def _answered(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
+    async def _respond(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
         cancellable = route.cancellable
         if cancellable is None:
             cancellable = request.method in ("GET", "HEAD")
@@ -231,7 +231,7 @@ class App:
     def _failed(self, request: web.Request, error: Exception) -> web.StreamResponse:
         status = status_of(error, version_of(request))
         if diskerrors.fails(error):
-            error = errors.Internal(diskerrors.told(error))
+            error = errors.Internal(diskerrors.describe(error))
         if isinstance(error, errors.ShoalError):
             message = words_of(error, version_of(request))
         else:

@@ -34,7 +34,7 @@ LOGIN = "/auth"
 """The path whose bodies nobody is shown: a password, and the token that a registry gives for it."""
 
 
-class Question(Api):
+class AuthzRequest(Api):
     """Names are the protocol's."""
 
     user: str = ""
@@ -49,21 +49,21 @@ class Question(Api):
     response_headers: dict[str, str] = {}
 
 
-class Gate(Protocol):
+class AuthzMiddleware(Protocol):
     """Decides on requests."""
 
-    async def ask(self, question: Question) -> None:
+    async def ask(self, question: AuthzRequest) -> None:
         """Before and after a request is carried out (then with a status). Raises Forbidden with the reason."""
         ...
 
 
-async def authorized(gate: Gate, route: Route, request: web.Request) -> Question:
-    """Ask before; the question serves for `answer_authorized`."""
+async def authorized(authz: AuthzMiddleware, route: Route, request: web.Request) -> AuthzRequest:
+    """Ask before; the question serves for `authorize_response`."""
     kind = _kind(request.headers)
     if kind == JSON or (not kind and (route.method, route.path) not in STREAMED):
         request[BODY] = await read_body(request)
     user = user_of(request)
-    question = Question(
+    question = AuthzRequest(
         user=user,
         user_auth_n_method="TLS" if user else "",
         request_method=request.method,
@@ -71,11 +71,13 @@ async def authorized(gate: Gate, route: Route, request: web.Request) -> Question
         request_body=_encoded(request.get(BODY, b"")) if route.path != LOGIN else "",
         request_headers=_shown(request.headers),
     )
-    await gate.ask(question)
+    await authz.ask(question)
     return question
 
 
-async def answer_authorized(gate: Gate, question: Question, route: Route, response: web.StreamResponse) -> None:
+async def authorize_response(
+    authz: AuthzMiddleware, question: AuthzRequest, route: Route, response: web.StreamResponse
+) -> None:
     """Ask afterwards, unless the answer is on its way already: a stream can't be called back."""
     if response.prepared or not isinstance(response, web.Response):
         return
@@ -84,7 +86,7 @@ async def answer_authorized(gate: Gate, question: Question, route: Route, respon
     question.response_status_code = response.status
     question.response_body = _encoded(body)
     question.response_headers = _shown(response.headers)
-    await gate.ask(question)
+    await authz.ask(question)
 
 
 def _kind(headers: Mapping[str, str]) -> str:

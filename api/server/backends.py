@@ -13,10 +13,10 @@ from typing import Protocol
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
-from api.types.overview import Trouble
-from api.types.secret import Config, Kind, PayloadSpec, Secret
+from api.types.overview import Problem
+from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.tunnel import VisitStream
+from api.types.tunnel import TunnelStream
 
 NOT_A_MANAGER = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm '
@@ -95,7 +95,7 @@ class ControlBackend(Protocol):
 
     async def remove_service(self, ref: str) -> None: ...
 
-    def guests_on(self, network_id: str) -> set[str]:
+    def attachments_on(self, network_id: str) -> set[str]:
         """The nodes with users' own containers on a network from the last `get_network`."""
         ...
 
@@ -113,17 +113,17 @@ class ControlBackend(Protocol):
 
     async def remove_network(self, ref: str) -> None: ...
 
-    async def list_payloads(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]: ...
+    async def list_dependencies(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]: ...
 
-    async def get_payload(self, kind: Kind, ref: str) -> Secret | Config: ...
+    async def get_dependency(self, kind: Kind, ref: str) -> Secret | Config: ...
 
-    async def create_payload(self, kind: Kind, spec: PayloadSpec) -> str:
+    async def create_dependency(self, kind: Kind, spec: DependencySpec) -> str:
         """Returns the id of the new secret or config."""
         ...
 
-    async def update_payload(self, kind: Kind, ref: str, spec: PayloadSpec, version: int) -> None: ...
+    async def update_dependency(self, kind: Kind, ref: str, spec: DependencySpec, version: int) -> None: ...
 
-    async def remove_payload(self, kind: Kind, ref: str) -> None: ...
+    async def remove_dependency(self, kind: Kind, ref: str) -> None: ...
 
     async def list_tasks(self, filters: Filters) -> list[Task]: ...
 
@@ -133,16 +133,16 @@ class ControlBackend(Protocol):
         """The first message is empty, and comes when the nodes are being asked."""
         ...
 
-    def visit(self, ref: str) -> AbstractAsyncContextManager[tuple[str, VisitStream]]:
+    def tunnel(self, ref: str) -> AbstractAsyncContextManager[tuple[str, TunnelStream]]:
         """The id of a task's container, and a connection to the API of its engine. Raises Conflict for a task without a
         container, Unavailable for a silent node."""
         ...
 
-    def picture(self) -> AsyncGenerator[bytes, None]:
-        """The swarm as known to this manager, then all changes: each a `PictureMessage` in JSON."""
+    def overview(self) -> AsyncGenerator[bytes, None]:
+        """The swarm as known to this manager, then all changes: each a `OverviewMessage` in JSON."""
         ...
 
-    async def troubles(self) -> Sequence[Trouble]:
+    async def problems(self) -> Sequence[Problem]:
         """All that is wrong now."""
         ...
 

@@ -19,7 +19,7 @@ HEAD_S = 2.0
 _LOOK_S = 0.001
 
 
-class Taken(web.StreamResponse):
+class Hijacked(web.StreamResponse):
     """A handler's return value after taking over the connection: nothing more is written."""
 
     async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
@@ -70,7 +70,7 @@ class RawStream:
         self.writable = asyncio.Event()
         self.writable.set()
         self._head_read = False
-        self.response: web.StreamResponse = Taken()
+        self.response: web.StreamResponse = Hijacked()
         if first := connection.take_held():
             self.feed(first)
         if connection.held_eof:
@@ -126,10 +126,10 @@ class RawStream:
     def _unread(self) -> int:
         """Bytes that the client has not read yet. By TCP, bytes that have not arrived."""
         try:
-            answer = fcntl.ioctl(self._transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
+            response = fcntl.ioctl(self._transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
         except (AttributeError, OSError, ValueError):  # the connection is gone, or is none of the kernel's
             return 0
-        return int(struct.unpack("i", answer)[0])
+        return int(struct.unpack("i", response)[0])
 
     async def write_eof(self) -> None:
         """Close our sending side; the client may still send."""

@@ -72,7 +72,7 @@ async def read_json(request: web.Request, kind: type[T], *, optional: bool = Fal
         if optional:
             return kind()
         raise InvalidArgument("request body is missing: invalid JSON: EOF")
-    unknown: list[lenient.Unknown] = []
+    unknown: list[lenient.UnknownKey] = []
     try:
         value = lenient.decode(data, kind, unknown, request[VERSION])
     except msgspec.ValidationError as error:

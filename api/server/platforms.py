@@ -23,7 +23,7 @@ class ImagePlatform(msgspec.Struct, frozen=True):
         return "/".join(filter(None, (self.os, self.architecture, self.variant)))
 
 
-def asked_platforms(request: web.Request, name: str, since: Version) -> Sequence[str]:
+def requested_platforms(request: web.Request, name: str, since: Version) -> Sequence[str]:
     """The values of the parameter `name` as `linux/arm64`, not read from clients before `since`. Raises
     InvalidArgument."""
     if version_of(request) < since:
@@ -31,9 +31,9 @@ def asked_platforms(request: web.Request, name: str, since: Version) -> Sequence
     return [str(_parsed(text)) for text in request.query.getall(name, []) if text]
 
 
-def asked_platform(request: web.Request, since: Version) -> str:
+def requested_platform(request: web.Request, since: Version) -> str:
     """The first value of the parameter `platform`, as dockerd reads it; "" for none."""
-    return next(iter(asked_platforms(request, "platform", since)), "")
+    return next(iter(requested_platforms(request, "platform", since)), "")
 
 
 def _parsed(text: str) -> ImagePlatform:

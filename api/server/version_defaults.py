@@ -115,8 +115,8 @@ def _enabled(field: bool | None, options: Mapping[str, str], name: str, *, defau
 
 def endpoint(settings: EndpointSettings | None, version: Version) -> EndpointSettings:
     """A client's wishes for one network. Before 1.44, clients could not wish for a hardware address."""
-    wish = settings or EndpointSettings()
-    return wish if version >= (1, 44) else msgspec.structs.replace(wish, mac_address="")
+    endpoint_settings = settings or EndpointSettings()
+    return endpoint_settings if version >= (1, 44) else msgspec.structs.replace(endpoint_settings, mac_address="")
 
 
 def _one_network(body: CreateBody, version: Version) -> None:
@@ -142,8 +142,8 @@ def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
     if without_main or _is_shared(main):
         return body
     endpoints[main] = msgspec.structs.replace(endpoint, mac_address=body.mac_address)
-    wish = msgspec.structs.replace(body.networking_config, endpoints_config=endpoints)
-    return msgspec.structs.replace(body, networking_config=wish)
+    settings = msgspec.structs.replace(body.networking_config, endpoints_config=endpoints)
+    return msgspec.structs.replace(body, networking_config=settings)
 
 
 def _is_shared(mode: str) -> bool:

@@ -39,7 +39,7 @@ class BuildRequest(msgspec.Struct, frozen=True):
     # --- files ---
     dockerfile: str = ""
     """The path of the Dockerfile in its directory; "" is `Dockerfile`."""
-    places: Mapping[str, str] = msgspec.field(default_factory=dict)
+    locations: Mapping[str, str] = msgspec.field(name="places", default_factory=dict)
     """Where the client's directories come from, by the builder's names: the client's own name of a directory, or an
     address. In a classic build the context alone has a place, unless the body of the request is the context."""
     contexts: Mapping[str, str] = msgspec.field(default_factory=dict)
@@ -109,7 +109,7 @@ class BuildOutput(msgspec.Struct, rename="pascal"):
     attrs: dict[str, str] | None = None
 
 
-class Taken(msgspec.Struct):
+class BuildInputs(msgspec.Struct):
     """What a build took from elsewhere, also for steps that were found in the cache."""
 
     images: dict[tuple[str, str], None] = msgspec.field(default_factory=dict)
@@ -146,7 +146,7 @@ class Built(msgspec.Struct, frozen=True):
     """With several platforms, the image of each. `image` is then the one for this host, or else the first."""
     stages: Sequence[str] = ()
     """The images of all stages that were built for this."""
-    taken: Taken = msgspec.field(default_factory=Taken)
+    taken: BuildInputs = msgspec.field(default_factory=BuildInputs)
     attestations: Mapping[str, Sequence[Attestation]] = msgspec.field(default_factory=dict)
     """By image."""
 
@@ -191,5 +191,5 @@ class BuildPruneReport(Api, kw_only=True):
     space_reclaimed: int = 0
 
 
-class CommitAnswer(Api, kw_only=True):
+class CommitResponse(Api, kw_only=True):
     id: str = msgspec.field(name="Id")

@@ -226,11 +226,11 @@ class CreateOptions(msgspec.Struct, frozen=True, kw_only=True):
     hidden: bool = False
     """The container is a step of a build, and in no list, count or event."""
     warnings: list[str] = []
-    handed: list[str] = []
+    secret_paths: list[str] = msgspec.field(name="handed", default_factory=list)
     """Paths of the secrets and configs of a swarm, put there at each start."""
 
 
-class CreateAnswer(Api, kw_only=True):
+class CreateResponse(Api, kw_only=True):
     id: str = msgspec.field(name="Id")
     warnings: list[str] = msgspec.field(default_factory=list)
 
@@ -241,7 +241,7 @@ class UpdateBody(Resources, kw_only=True):
     restart_policy: RestartPolicy | None = None
 
 
-class WarningsAnswer(Api, kw_only=True):
+class WarningsResponse(Api, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
 
 
@@ -249,13 +249,13 @@ class WaitError(Api, kw_only=True):
     message: str
 
 
-class WaitAnswer(Api, kw_only=True):
+class WaitResponse(Api, kw_only=True):
     status_code: int
     error: Annotated[WaitError | msgspec.UnsetType, since("1.34")] = msgspec.UNSET
     """The reason of a failed removal."""
 
 
-class TopAnswer(Api, kw_only=True):
+class TopResponse(Api, kw_only=True):
     titles: list[str]
     processes: list[list[str]]
 

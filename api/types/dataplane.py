@@ -7,6 +7,7 @@ they follow from the addresses (`api.wire.ipam.mac_of`).
 
 from __future__ import annotations
 
+import msgspec
 from msgspec.structs import replace
 
 from api.types.base import Record
@@ -19,7 +20,7 @@ class OverlayPool(Record, frozen=True, kw_only=True):
     """For IPv6: the part of the subnet for containers, if not the whole subnet."""
 
 
-class OverlayGate(Record, frozen=True, kw_only=True):
+class IngressEndpoint(Record, frozen=True, kw_only=True):
     """Another node's gate of the routing mesh: its address on the ingress network, and the node's underlay address."""
 
     address: str
@@ -53,7 +54,7 @@ class Overlay(Record, frozen=True, kw_only=True):
     ingress: bool = False
     gate: str = ""
     """This node's address with prefix length on the ingress network."""
-    gates: list[OverlayGate] = []
+    ingress_endpoints: list[IngressEndpoint] = msgspec.field(name="gates", default_factory=list)
     options: dict[str, str] = {}
     labels: dict[str, str] = {}
     created_ns: int = 0
@@ -116,7 +117,7 @@ class OverlayService(Record, frozen=True, kw_only=True):
     """Published ports that answer on some of a node's addresses. They are not among `ports`, for the same reason."""
     local_only: bool = False
     """The mesh leads connections only to tasks on the node that took them."""
-    guest: bool = False
+    standalone: bool = msgspec.field(name="guest", default=False)
     """No service, but a user's own container, which is the only task."""
     vip6: str = ""
     """Beside `vip`, on a network with IPv6."""

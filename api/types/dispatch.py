@@ -5,14 +5,16 @@ The server takes the node's identity from its certificate, never from a message.
 
 from __future__ import annotations
 
+import msgspec
+
 from api.types.base import Record
 from api.types.dataplane import Overlay, OverlayService
 from api.types.logs import LogsOrder
 from api.types.objects import NodeDescription, Task, TaskStatus
-from api.types.secret import Payload
+from api.types.secret import Dependency
 from api.types.swarm import NetworkSpec
-from api.types.tunnel import VisitOrder
-from api.types.usage import NodeUse, TaskUse
+from api.types.tunnel import TunnelRequest
+from api.types.usage import NodeUsage, TaskUsage
 
 
 class SessionRequest(Record, frozen=True, kw_only=True):
@@ -39,7 +41,7 @@ class SessionMessage(Record, frozen=True, kw_only=True):
     heartbeat_period_ns: int = 0
     logs: list[LogsOrder] = []
     """The present orders for logs of the node's tasks."""
-    visits: list[VisitOrder] = []
+    tunnels: list[TunnelRequest] = msgspec.field(name="visits", default_factory=list)
     """Managers to be called by the node."""
 
 
@@ -65,7 +67,7 @@ class AttachResponse(Record, frozen=True, kw_only=True):
 
 
 class DetachRequest(Record, frozen=True, kw_only=True):
-    """These guests (`objects.Guest`) have left."""
+    """These guests (`objects.Attachment`) have left."""
 
     ids: list[str]
 
@@ -80,9 +82,9 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """Index of the assignments the node has applied."""
     now_ns: int = 0
     """The node's clock; 0 from nodes of an older release."""
-    use: NodeUse | None = None
+    use: NodeUsage | None = None
     """The use of the node's host; None from nodes of an older release, and before the first figures."""
-    tasks: dict[str, TaskUse] = {}
+    tasks: dict[str, TaskUsage] = {}
     """The use of tasks, for the services that the last answer named."""
 
 
@@ -130,9 +132,9 @@ class AssignmentsMessage(Record, frozen=True, kw_only=True):
     """Keys of `OverlayService`."""
     more: bool = False
     """Another part of this message follows, with the same sequence. The message counts once all parts are there."""
-    update_payloads: list[Payload] = []
+    update_dependencies: list[Dependency] = msgspec.field(name="update_payloads", default_factory=list)
     """Secrets and configs of the node's tasks."""
-    remove_payloads: list[str] = []
+    remove_dependencies: list[str] = msgspec.field(name="remove_payloads", default_factory=list)
 
 
 class GetRootCARequest(Record, frozen=True, kw_only=True):

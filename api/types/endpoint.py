@@ -42,5 +42,5 @@ class EndpointSettings(Api):
     """The network with the highest number has the default route."""
     dns_names: Annotated[list[str] | None, since("1.44")] = msgspec.field(name="DNSNames", default=None)
     """All names of the container on this network."""
-    wished_aliases: Annotated[list[str] | None, HIDDEN] = None
+    requested_aliases: Annotated[list[str] | None, HIDDEN] = msgspec.field(name="WishedAliases", default=None)
     """Of `aliases`, those that the user asked for."""

@@ -45,8 +45,8 @@ class EventMessage(Api, kw_only=True):
 
     def known_to(self, version: Version) -> EventMessage:
         """Without the attributes newer than API 1.24, for its clients."""
-        told = self.actor.attributes
-        if version >= (1, 25) or _DURATION not in told:
+        attributes = self.actor.attributes
+        if version >= (1, 25) or _DURATION not in attributes:
             return self
-        kept = {name: value for name, value in told.items() if name != _DURATION}
+        kept = {name: value for name, value in attributes.items() if name != _DURATION}
         return msgspec.structs.replace(self, actor=EventActor(id=self.actor.id, attributes=kept))

@@ -27,7 +27,7 @@ class ExecBody(Api, kw_only=True):
     console_size: Annotated[list[int] | None, since("1.42", gated=True)] = None
 
 
-class ExecAnswer(Api, kw_only=True):
+class ExecResponse(Api, kw_only=True):
     id: str = msgspec.field(name="Id")
     warnings: list[str] = msgspec.field(default_factory=list)
 

@@ -22,7 +22,7 @@ from api.types.since import Version, life_of
 T = TypeVar("T")
 
 
-class Unknown(msgspec.Struct, frozen=True):
+class UnknownKey(msgspec.Struct, frozen=True):
     """A key without a field."""
 
     path: str
@@ -33,7 +33,7 @@ class Unknown(msgspec.Struct, frozen=True):
 
 class _Reader(msgspec.Struct, frozen=True):
     version: Version | None
-    unknown: list[Unknown]
+    unknown: list[UnknownKey]
 
     def reads(self, field: inspect.Type) -> bool:
         """Whether the client's version has the field. Some fields are not read from older clients."""
@@ -43,7 +43,7 @@ class _Reader(msgspec.Struct, frozen=True):
         return life.for_all or life.has(self.version)
 
 
-def decode(data: bytes, kind: type[T], unknown: list[Unknown] | None = None, version: Version | None = None) -> T:
+def decode(data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, version: Version | None = None) -> T:
     """JSON text as `kind`. Raises msgspec's errors, which name the field. Keys without a field go to `unknown`, and so
     do fields newer than `version`."""
     plain, shape = msgspec.json.decode(data), _info(cast(Hashable, kind))
@@ -84,9 +84,9 @@ def _fields(value: dict[str, Any], kind: inspect.StructType, path: str, reader: 
         name = key if key in types else right.get(key.casefold(), key)
         if name not in types:
             found[name] = value[key]
-            reader.unknown.append(Unknown(f"{path}{name}", _matters(kind.cls, name, value[key])))
+            reader.unknown.append(UnknownKey(f"{path}{name}", _matters(kind.cls, name, value[key])))
         elif not reader.reads(types[name]):
-            reader.unknown.append(Unknown(f"{path}{name}", False))
+            reader.unknown.append(UnknownKey(f"{path}{name}", False))
         else:
             found[name] = _named(value[key], types[name], f"{path}{name}.", reader)
     return found

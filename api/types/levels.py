@@ -19,7 +19,7 @@ JOBS_LEVEL = 1
 """The first level with jobs: a task's spec does not tell that the task is a job's."""
 IPV6_LEVEL = 1
 """The first level with IPv6 addresses of tasks' containers: a task's spec does not tell of them."""
-PLACES_LEVEL = 2
+LISTEN_ADDRESSES_LEVEL = 2
 """The first level whose nodes publish ports of mode host on the addresses that a task's labels name."""
 NODE_NETWORKS_LEVEL = 2
 """The first level whose nodes make networks for their tasks."""

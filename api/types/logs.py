@@ -21,7 +21,7 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stderr: bool = False
 
 
-class LogPlace(Record, frozen=True, kw_only=True):
+class LogCursor(Record, frozen=True, kw_only=True):
     """A reader's place in a task's log. Lines written together have the same time, so a place is the time of the last
     sent line and the number of sent lines with this time."""
 
@@ -43,7 +43,7 @@ class LogsWanted(Record, frozen=True, kw_only=True):
     """Lines from the end of each task's log; -1 is all."""
     begun_ns: int = 0
     """The time of the client's request. A follower gets all lines of tasks made later."""
-    seen: dict[str, LogPlace] = {}
+    seen: dict[str, LogCursor] = {}
     """By task: the client has everything up to this place, and is to get all the rest."""
 
 
@@ -92,10 +92,10 @@ class LogsMessage(Record, frozen=True, kw_only=True):
     """In the last message: the missing logs, and the reason."""
 
 
-def advance(seen: dict[str, LogPlace], pieces: Iterable[LogPiece]) -> None:
+def advance(seen: dict[str, LogCursor], pieces: Iterable[LogPiece]) -> None:
     """Take note of sent lines."""
     for piece in pieces:
-        place = seen.pop(piece.task_id, None)
+        cursor = seen.pop(piece.task_id, None)
         if piece.lines:
             last = piece.lines[-1].time_ns
             same = 0
@@ -103,12 +103,12 @@ def advance(seen: dict[str, LogPlace], pieces: Iterable[LogPiece]) -> None:
                 if line.time_ns != last:
                     break
                 same += 1
-            if same == len(piece.lines) and place is not None and place.time_ns == last:
-                same += place.lines
-            place = LogPlace(time_ns=last, lines=same)
-        elif place is None and piece.from_ns:
-            place = LogPlace(time_ns=piece.from_ns)
-        if place is not None:
-            seen[piece.task_id] = place
+            if same == len(piece.lines) and cursor is not None and cursor.time_ns == last:
+                same += cursor.lines
+            cursor = LogCursor(time_ns=last, lines=same)
+        elif cursor is None and piece.from_ns:
+            cursor = LogCursor(time_ns=piece.from_ns)
+        if cursor is not None:
+            seen[piece.task_id] = cursor
     while len(seen) > SEEN_MAX:
         del seen[next(iter(seen))]

@@ -285,10 +285,13 @@ class Task(Record, frozen=True, kw_only=True):
     @property
     def on_networks(self) -> list[str]:
         """The ids of its networks."""
-        return [*(place.network_id for place in self.networks), *(network.id for network in self.node_networks)]
+        return [
+            *(attachment.network_id for attachment in self.networks),
+            *(network.id for network in self.node_networks),
+        ]
 
     @property
-    def wish(self) -> str:
+    def desired_label(self) -> str:
         """The desired state in the word of the API. For its node, a job's task shall run, like any other."""
         done = self.job_iteration is not None and self.desired_state is TaskState.RUNNING
         return TaskState.COMPLETE.label if done else self.desired_state.label
@@ -308,7 +311,7 @@ class Waiting(NamedTuple):
     state: TaskState
     since: int
     reason: str
-    cure: str = ""
+    hint: str = ""
 
 
 class TaskCounts(NamedTuple):
@@ -319,7 +322,7 @@ class TaskCounts(NamedTuple):
     completed_tasks: int
 
 
-class Guest(Record, frozen=True, kw_only=True):
+class Attachment(Record, frozen=True, kw_only=True):
     """A user's own container on a network of the swarm (`docker run --network`). Its node asks for the place at the
     container's start, and gives the place back at its end."""
 

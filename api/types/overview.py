@@ -10,7 +10,7 @@ import msgspec
 from api.types.naming import docker_name
 
 
-class NodeMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+class NodeSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
     id: str
     name: str = ""
     state: str = ""
@@ -22,7 +22,7 @@ class NodeMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=T
     memory_bytes: int = 0
 
 
-class PortMark(msgspec.Struct, array_like=True):
+class PortSummary(msgspec.Struct, array_like=True):
     published: int
     target: int
     protocol: str
@@ -30,7 +30,7 @@ class PortMark(msgspec.Struct, array_like=True):
     """`ingress` or `host`."""
 
 
-class ServiceMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+class ServiceSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
     id: str
     name: str = ""
     image: str = ""
@@ -49,10 +49,10 @@ class ServiceMark(msgspec.Struct, kw_only=True, rename=docker_name, omit_default
     nano_cpus: int = 0
     """Reserved by each task; likewise the memory."""
     memory_bytes: int = 0
-    ports: list[PortMark] = []
+    ports: list[PortSummary] = []
 
 
-class TaskMark(msgspec.Struct, array_like=True):
+class TaskSummary(msgspec.Struct, array_like=True):
     """A list, not an object: there may be 30,000 tasks."""
 
     id: str
@@ -67,8 +67,8 @@ class TaskMark(msgspec.Struct, array_like=True):
     """The reason of a task that does not run."""
 
 
-class UseMark(msgspec.Struct, array_like=True):
-    """The use of a node's host, as `api.types.usage.NodeUse`; a list, because all of them change all the time."""
+class UsageSummary(msgspec.Struct, array_like=True):
+    """The use of a node's host, as `api.types.usage.NodeUsage`; a list, because all of them change all the time."""
 
     node_id: str
     cpu: int
@@ -77,7 +77,7 @@ class UseMark(msgspec.Struct, array_like=True):
     disk_size: int
 
 
-class Trouble(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True):
+class Problem(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True):
     """Something that is wrong with the swarm."""
 
     about: str
@@ -89,11 +89,11 @@ class Trouble(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omi
     what: str
     """A short sentence, without a full stop."""
     why: str = ""
-    cure: str = ""
+    hint: str = msgspec.field(name="Cure", default="")
     """A command, or other advice."""
 
 
-class PictureMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
+class OverviewMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
     """A line of the stream. Absent fields have not changed."""
 
     begins: bool = False
@@ -103,14 +103,14 @@ class PictureMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defa
     """The node of the leading manager; "" without a leader."""
     silent: list[str] | msgspec.UnsetType = msgspec.UNSET
     """All nodes whose managers are silent to the leader."""
-    nodes: list[NodeMark] = []
-    services: list[ServiceMark] = []
-    tasks: list[TaskMark] = []
+    nodes: list[NodeSummary] = []
+    services: list[ServiceSummary] = []
+    tasks: list[TaskSummary] = []
     """Tasks that run or shall run."""
-    ended: list[TaskMark] = []
+    ended: list[TaskSummary] = []
     """Tasks that neither run nor shall run, from now on; each is told once."""
     gone: list[str] = []
     """Ids of removed nodes and services."""
-    uses: list[UseMark] = []
-    troubles: list[Trouble] | msgspec.UnsetType = msgspec.UNSET
+    usages: list[UsageSummary] = msgspec.field(name="Uses", default_factory=list)
+    problems: list[Problem] | msgspec.UnsetType = msgspec.field(name="Troubles", default=msgspec.UNSET)
     """All that is wrong now, the worst first."""

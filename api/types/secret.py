@@ -14,7 +14,7 @@ from api.types.swarm import Driver
 Kind = Literal["secret", "config"]
 
 
-class PayloadSpec(Spec, frozen=True, kw_only=True):
+class DependencySpec(Spec, frozen=True, kw_only=True):
     name: str = ""
     labels: dict[str, str] = {}
     data: bytes = b""
@@ -26,27 +26,27 @@ class PayloadSpec(Spec, frozen=True, kw_only=True):
         return f"{type(self).__name__}(name={self.name!r}, {len(self.data)} bytes)"
 
 
-class SecretBody(PayloadSpec, frozen=True, kw_only=True):
+class SecretBody(DependencySpec, frozen=True, kw_only=True):
     """In the form of clients."""
 
     unserved: ClassVar[Unserved] = {"Driver": ()}
 
 
-class Payload(Record, frozen=True, kw_only=True):
+class Dependency(Record, frozen=True, kw_only=True):
     """In the form for nodes."""
 
     id: str
     meta: Meta = Meta()
-    spec: PayloadSpec = PayloadSpec()
+    spec: DependencySpec = DependencySpec()
     followed: bool = False
     """The payload has taken the place of its older versions (`manager.configrollout`)."""
 
 
-class Secret(Payload, frozen=True, kw_only=True):
+class Secret(Dependency, frozen=True, kw_only=True):
     """Its data leaves the managers only for nodes with tasks that use the secret."""
 
 
-class Config(Payload, frozen=True, kw_only=True):
+class Config(Dependency, frozen=True, kw_only=True):
     """Its data is shown to users."""
 
 

@@ -15,7 +15,7 @@ Version = tuple[int, int]
 FIRST: Version = (1, 24)
 
 
-class Life(NamedTuple):
+class VersionRange(NamedTuple):
     """The versions from `since` on, up to and without `until`."""
 
     since: Version = FIRST
@@ -29,7 +29,7 @@ class Life(NamedTuple):
         return self.since <= version < self.until
 
 
-ALWAYS = Life()
+ALWAYS = VersionRange()
 
 
 def since(version: str, *, until: str = "", gated: bool = False, terse: str = "") -> msgspec.Meta:
@@ -39,7 +39,7 @@ def since(version: str, *, until: str = "", gated: bool = False, terse: str = ""
     field.
     """
     ends, brief = (parse(text) if text else ALWAYS.until for text in (until, terse))
-    return msgspec.Meta(extra={"life": Life(parse(version), ends, not gated, brief)})
+    return msgspec.Meta(extra={"life": VersionRange(parse(version), ends, not gated, brief)})
 
 
 def until(version: str) -> msgspec.Meta:
@@ -47,9 +47,9 @@ def until(version: str) -> msgspec.Meta:
     return since("1.24", until=version, gated=True)
 
 
-def life_of(extra: Mapping[str, Any] | None) -> Life:
+def life_of(extra: Mapping[str, Any] | None) -> VersionRange:
     """A field's `since` and `until`, from msgspec's metadata."""
-    life: Life = (extra or {}).get("life", ALWAYS)
+    life: VersionRange = (extra or {}).get("life", ALWAYS)
     return life
 
 

@@ -152,7 +152,7 @@ class WaitingView(Api, kw_only=True):
     state: str
     since: str
     reason: str
-    cure: str | UnsetType = UNSET
+    hint: str | UnsetType = msgspec.field(name="Cure", default=UNSET)
 
 
 class ScalingView(Api, kw_only=True):
@@ -224,7 +224,7 @@ class TaskView(ObjectView, kw_only=True):
     generic_resources: Annotated[list[GenericResource] | UnsetType, since("1.32")] = UNSET
     volumes: Annotated[None, since("1.42")] = None
     """Cluster volumes: always none."""
-    cure: Annotated[str | UnsetType, since("1.25")] = UNSET
+    hint: Annotated[str | UnsetType, since("1.25")] = msgspec.field(name="Cure", default=UNSET)
     """A known cure for the error in the status; dockerd has no such field."""
 
 

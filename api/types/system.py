@@ -183,7 +183,7 @@ class VersionInfo(Api):
     min_api_version: Annotated[str, since("1.25")] = msgspec.field(name="MinAPIVersion", default="")
 
 
-class AuthAnswer(Api):
+class AuthResponse(Api):
     status: str
     identity_token: str = ""
 

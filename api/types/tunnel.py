@@ -11,7 +11,7 @@ BYTES_MAX = 64 * 1024
 """Size of a message."""
 
 
-class VisitOrder(Record, frozen=True, kw_only=True):
+class TunnelRequest(Record, frozen=True, kw_only=True):
     """An order to a node: call this manager."""
 
     id: str
@@ -20,7 +20,7 @@ class VisitOrder(Record, frozen=True, kw_only=True):
     container_id: str
 
 
-class VisitGive(Record, frozen=True, kw_only=True):
+class TunnelSend(Record, frozen=True, kw_only=True):
     """Bytes from the container's engine; answered after the client has taken them."""
 
     id: str
@@ -28,24 +28,24 @@ class VisitGive(Record, frozen=True, kw_only=True):
     """Empty: the end."""
 
 
-class VisitGiven(Record, frozen=True, kw_only=True):
+class TunnelSent(Record, frozen=True, kw_only=True):
     pass
 
 
-class VisitTake(Record, frozen=True, kw_only=True):
+class TunnelReceive(Record, frozen=True, kw_only=True):
     """The node asks for the client's next bytes."""
 
     id: str
 
 
-class VisitTaken(Record, frozen=True, kw_only=True):
+class TunnelReceived(Record, frozen=True, kw_only=True):
     data: bytes = b""
     """Empty: the client sends no more."""
     closed: bool = False
     """The client is gone."""
 
 
-class VisitStream(Protocol):
+class TunnelStream(Protocol):
     """The connection at the client's manager."""
 
     async def read(self) -> bytes:

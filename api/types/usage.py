@@ -11,7 +11,7 @@ TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less room than both is nearly full."""
 
 
-class NodeUse(Record, frozen=True, kw_only=True):
+class NodeUsage(Record, frozen=True, kw_only=True):
     """The use of the whole host, by any program. Told with heartbeats, and kept in the leader's memory alone."""
 
     cpu: int = 0
@@ -29,7 +29,7 @@ class NodeUse(Record, frozen=True, kw_only=True):
         return free < TIGHT_SHARE * self.disk_size and free < TIGHT_BYTES
 
 
-class TaskUse(Record, frozen=True, kw_only=True):
+class TaskUsage(Record, frozen=True, kw_only=True):
     """The use of a task's container. Told with heartbeats for services that ask for it (`manager.autoscaler.decide`)."""
 
     nano_cpus: int = 0
@@ -38,7 +38,7 @@ class TaskUse(Record, frozen=True, kw_only=True):
     """Without what the kernel would free at once."""
 
 
-class Spent(NamedTuple):
+class CounterSample(NamedTuple):
     """A reading of a container's counters."""
 
     cpu_ns: int

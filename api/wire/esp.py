@@ -17,7 +17,7 @@ then a multiple of four bytes (1,416 of payload, 30 of Ethernet, VXLAN and UDP, 
 OPTION = "encrypted"
 
 
-def asked_for(options: Mapping[str, str]) -> bool:
+def is_requested(options: Mapping[str, str]) -> bool:
     """Whether a network's driver options ask for encryption; `--opt encrypted` alone does."""
     return options.get(OPTION, "false").lower() not in ("false", "0")
 

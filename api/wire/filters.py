@@ -42,7 +42,7 @@ def invalid(name: str, value: str) -> InvalidArgument:
     return InvalidArgument(f"invalid filter '{name}={value}'", once=f"Invalid filter '{name}={value}'")
 
 
-def truth(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
+def boolean_filter(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
     """The value of a boolean filter, None without one. Raises InvalidArgument for both values, or neither of them."""
     values = filters.get(name, ())
     if not values:

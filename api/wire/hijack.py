@@ -31,7 +31,7 @@ def begins_no_request(data: bytes | bytearray) -> bool:
     return data[:1] not in (b"", b"\r", b"\n") and not data[:1].isalpha()
 
 
-class Cut(msgspec.Struct, frozen=True):
+class HeadSplitter(msgspec.Struct, frozen=True):
     """The end of a request that takes over the connection."""
 
     head: bytes
@@ -46,7 +46,7 @@ def complete(data: bytes | bytearray) -> bool:
     return b"\r\n\r\n" in data or len(data) > HEAD_BYTES_MAX
 
 
-def cut(data: bytes | bytearray) -> Cut | None:
+def cut(data: bytes | bytearray) -> HeadSplitter | None:
     """The cut for a request that takes over the connection; None for every other request.
 
     `data` begins at a request's first byte and holds its whole head. A chunked body is None too: its end can't be told
@@ -65,4 +65,4 @@ def cut(data: bytes | bytearray) -> Cut | None:
     if upgrade is not None:
         head = _CONNECTION.sub(b"", head)
         head = _UPGRADE.sub(b"\r\n" + UPGRADE_HEADER.encode() + b": tcp", head)
-    return Cut(head=head, head_bytes=end + 4, body_bytes=int(length.group(1)) if length else 0)
+    return HeadSplitter(head=head, head_bytes=end + 4, body_bytes=int(length.group(1)) if length else 0)

@@ -18,10 +18,10 @@ GIB = 1 << 30
 _NODE_LABEL = "node.labels."
 
 
-def cure(task: Task) -> str:
+def hint(task: Task) -> str:
     """Empty: nothing better is known than the reason itself."""
     reason = task.status.err
-    return "; ".join(dict.fromkeys(tell(task) for phrase, tell in _CURES if phrase in reason)) if reason else ""
+    return "; ".join(dict.fromkeys(describe(task) for phrase, describe in _HINTS if phrase in reason)) if reason else ""
 
 
 def _local_volumes(task: Task) -> str:
@@ -84,7 +84,7 @@ def _always(text: str) -> Callable[[Task], str]:
     )
 
 
-_CURES: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
+_HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     # from the scheduler
     (
         "not available for new tasks",

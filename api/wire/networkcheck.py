@@ -21,13 +21,13 @@ def check_name(name: str) -> None:
 def check_ipam(ipam: IPAM | None, *, ipv6: bool) -> None:
     """Raises InvalidArgument with all faults of the wished addresses, in dockerd's words. IPv6 addresses count only
     with `ipv6`."""
-    wrong = [each for config in (ipam and ipam.config) or () for each in _complaints(config, ipv6=ipv6)]
+    wrong = [each for config in (ipam and ipam.config) or () for each in _errors(config, ipv6=ipv6)]
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
         raise InvalidArgument("\n".join(["invalid network config:", *(f"{mark}{each}" for each in wrong)]))
 
 
-def _complaints(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
+def _errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
     subnet = _block(config.subnet)
     if subnet is None:
         yield f"invalid subnet {config.subnet}: invalid CIDR block notation"

@@ -21,7 +21,7 @@ def shown(pool: IPAMPool) -> IPAMConfig:
     )
 
 
-def asked(spec: NetworkSpec) -> NetworkCreate:
+def create_request(spec: NetworkSpec) -> NetworkCreate:
     """What a node asks its engine for."""
     ipam = spec.ipam_options
     return NetworkCreate(

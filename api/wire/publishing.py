@@ -48,7 +48,7 @@ def check(spec: ServiceSpec) -> None:
         if whole(name.removeprefix(PREFIX)) not in ports - {0}:
             known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a number of its own"
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
-        wrong = next((word for word in words(value) if not _is_place(word)), None if words(value) else value)
+        wrong = next((word for word in words(value) if not _is_address(word)), None if words(value) else value)
         if wrong is not None:
             raise InvalidArgument(f"label {name}: {wrong!r} is no address of a node: {_RIGHT}")
         mine = [port for port in published if f"{PREFIX}{port.published_port}" == name]
@@ -60,7 +60,7 @@ def only_ipv6(value: str) -> bool:
     return all(":" in word for word in words(value))
 
 
-def _is_place(word: str) -> bool:
+def _is_address(word: str) -> bool:
     if word.startswith(OF_NODE):
         return len(word) > len(OF_NODE)
     if is_address(word):

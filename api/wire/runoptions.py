@@ -88,7 +88,7 @@ def _swap(text: str) -> int:
     return -1 if text.strip() == "-1" else _size(text)
 
 
-def _truth(text: str) -> bool:
+def _parse_bool(text: str) -> bool:
     if text not in ("true", "false"):
         raise ValueError("neither true nor false")
     return text == "true"
@@ -101,7 +101,7 @@ def _host(text: str) -> str:
 
 
 _OPTIONS: Final[Mapping[str, tuple[str, Callable[[str], Any]]]] = {
-    "privileged": ("privileged", _truth),
+    "privileged": ("privileged", _parse_bool),
     "devices": ("devices", _devices),
     "device-cgroup-rules": ("device_cgroup_rules", _list),
     "shm-size": ("shm_size", _size),

@@ -63,11 +63,11 @@ def _index(value: object, *keys: object) -> object:
     return value
 
 
-def _slice(value: object, *places: object) -> object:
-    if not isinstance(value, Sequence) or len(places) > 2:
+def _slice(value: object, *digits: object) -> object:
+    if not isinstance(value, Sequence) or len(digits) > 2:
         raise Failed("slice needs a text or a list, and up to two numbers")
     entries = _bytes(value) if isinstance(value, str) else value
-    bounds: list[object] = [*places, *(0, len(entries))[len(places) :]]
+    bounds: list[object] = [*digits, *(0, len(entries))[len(digits) :]]
     begin, end = bounds
     if not isinstance(begin, int) or not isinstance(end, int) or not 0 <= begin <= end <= len(entries):
         raise Failed("index out of range")

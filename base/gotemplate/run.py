@@ -51,7 +51,7 @@ class _Run:
         self._functions = functions
         self._variables: list[tuple[str, object]] = []
         self._signatures: dict[Function, inspect.Signature] = {}
-        self._steps, self._room, self._depth = STEPS_MAX, OUTPUT_MAX, 0
+        self._steps, self._capacity, self._depth = STEPS_MAX, OUTPUT_MAX, 0
 
     def template(self, name: str, data: object) -> None:
         if name not in self._templates:
@@ -194,8 +194,8 @@ class _Run:
         if new:
             self._variables.append((name, value))
             return
-        place = max(number for number, (known, _) in enumerate(self._variables) if known == name)
-        self._variables[place] = (name, value)
+        position = max(number for number, (known, _) in enumerate(self._variables) if known == name)
+        self._variables[position] = (name, value)
 
     # --- bounds -----------------------------------------------------------------------------------------------------
 
@@ -205,8 +205,8 @@ class _Run:
             raise Failed(f"more than {STEPS_MAX} steps")
 
     def _spend(self, text: str) -> None:
-        self._room -= len(text)
-        if self._room < 0:
+        self._capacity -= len(text)
+        if self._capacity < 0:
             raise Failed(f"larger than {OUTPUT_MAX} characters, with all that functions read")
 
     def _write(self, text: str) -> None:

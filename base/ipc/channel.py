@@ -17,7 +17,7 @@ READ_BYTES = 64 * 1024
 _LENGTH = struct.Struct(">I")
 
 
-class Line:
+class Channel:
     """One end of a connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -25,7 +25,7 @@ class Line:
         self._writer = writer
 
     @classmethod
-    async def over(cls, connection: socket.socket) -> Line:
+    async def over(cls, connection: socket.socket) -> Channel:
         """Takes the socket over."""
         return cls(*await asyncio.open_unix_connection(sock=connection, limit=READ_BYTES))
 

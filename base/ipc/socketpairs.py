@@ -32,7 +32,7 @@ async def dial(control: socket.socket) -> socket.socket:
     return ours
 
 
-class Answering:
+class PairServer:
     """The other side: runs `serve` for each connection. `serve` closes its socket."""
 
     def __init__(self, name: str, serve: Callable[[socket.socket], Coroutine[Any, Any, None]], most: int) -> None:

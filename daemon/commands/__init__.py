@@ -9,14 +9,14 @@ import msgspec
 
 
 class Command(msgspec.Struct, frozen=True):
-    """`place` is `module:function`: takes the words after the command's name, returns the text for the user. Raises
+    """`path` is `module:function`: takes the words after the command's name, returns the text for the user. Raises
     ShoalError."""
 
     help: str
-    place: str
+    entry_point: str
 
     def run(self, words: Sequence[str]) -> str:
-        module, _, function = self.place.partition(":")
+        module, _, function = self.entry_point.partition(":")
         run: Callable[[Sequence[str]], str] = getattr(import_module(f"daemon.commands.{module}"), function)
         return run(words)
 

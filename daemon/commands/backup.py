@@ -35,7 +35,7 @@ from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
 from base.mirroredfile import aside_name
 from ca.autolock import FILE as LOCK_FILE
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
 from ca.tls import channel
 from daemon.commands.unixhttp import UnixConnection
@@ -46,7 +46,7 @@ from daemon.swarm.state import NodeState, is_member, read_state, write_state
 from manager.cluster.logfiles import LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
 from manager.manager import CERTIFICATES
-from manager.recovery import addresses, check_log, found_anew
+from manager.recovery import addresses, check_log, force_new_cluster
 
 MAGIC = b"SHOALBK1"
 SALT_BYTES, NONCE_BYTES = 16, 12
@@ -140,19 +140,19 @@ def catch_up(host: str) -> None:
     ask(host, "/swarm")
 
 
-def ask(host: str, place: str) -> dict[str, Any]:
+def ask(host: str, address: str) -> dict[str, Any]:
     """The daemon's answer. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
     scheme, path, _ = split_host(host)
     if scheme != "unix":
         raise InvalidArgument("--host: a backup is taken on the manager itself, through its unix socket")
     with closing(UnixConnection(path, BARRIER_S)) as connection:
         try:
-            connection.request("GET", f"/v1.24{place}")
-            answer = connection.getresponse()
-            body = answer.read()
+            connection.request("GET", f"/v1.24{address}")
+            response = connection.getresponse()
+            body = response.read()
         except OSError as error:
             raise Unavailable(f"shoald does not answer at {host}: {error}") from None
-    if answer.status != 200:
+    if response.status != 200:
         raise Unavailable(f"shoald can't be backed up now: {body.decode(errors='replace').strip()}")
     found: dict[str, Any] = msgspec.json.decode(body)
     return found
@@ -199,24 +199,24 @@ def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> 
     return backup
 
 
-def _opened(state_dir: Path, unlock_key: str, what: str) -> Vault:
+def _opened(state_dir: Path, unlock_key: str, what: str) -> KeySealer:
     """The opened lock on copied or restored files, if there is any. Raises InvalidArgument."""
-    vault = Vault(state_dir / CERTIFICATES)
-    if vault.there:
+    sealer = KeySealer(state_dir / CERTIFICATES)
+    if sealer.there:
         if not unlock_key:
             raise InvalidArgument(LOCKED.format(what))
         try:
-            vault.open(unlock_key)
+            sealer.open(unlock_key)
         except Unauthorized:
             raise InvalidArgument(WRONG_UNLOCK_KEY.format(what)) from None
-    return vault
+    return sealer
 
 
-def _checked(copy: Path, vault: Vault) -> Backup:
+def _checked(copy: Path, sealer: KeySealer) -> Backup:
     """The copied state as a backup, after a complete check. Raises the state's fault."""
-    last = check_log(copy, SystemClock(), vault)
+    last = check_log(copy, SystemClock(), sealer)
     try:
-        identity = IdentityStore(copy / CERTIFICATES, vault).load()
+        identity = IdentityStore(copy / CERTIFICATES, sealer).load()
     except ValueError as error:
         raise Unavailable(f"the node's certificate is just being renewed, try again: {error}") from None
     assert identity is not None, "its files were copied"
@@ -247,11 +247,13 @@ def restore(
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(f"shoald runs on {data_root}: stop it first") from None
-        _place(data_root, source, backup, advertise_addr, unlock_key, force)
+        _put_in_place(data_root, source, backup, advertise_addr, unlock_key, force)
     return backup
 
 
-def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, unlock_key: str, force: bool) -> None:
+def _put_in_place(
+    data_root: Path, source: Path, backup: Backup, advertise_addr: str, unlock_key: str, force: bool
+) -> None:
     state_dir, fresh = data_root / "swarm", data_root / "swarm.restored"
     if is_member(state_dir):
         raise Conflict(
@@ -269,12 +271,12 @@ def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, u
         state = read_state(fresh)
         if state is None:
             raise InvalidArgument(f"{source}: state.json is missing")
-        vault, old = _opened(fresh, unlock_key, str(source)), state
+        sealer, old = _opened(fresh, unlock_key, str(source)), state
         state = _addressed(state, advertise_addr)
         if not force:
-            _refuse_live_swarm(fresh, old, vault)
+            _refuse_live_swarm(fresh, old, sealer)
         write_state(fresh, state)
-        found_anew(fresh, state.advertise_addr, SystemClock(), vault)
+        force_new_cluster(fresh, state.advertise_addr, SystemClock(), sealer)
         for path in [*fresh.rglob("*"), fresh]:
             _sync(path)
         if state_dir.exists():  # the remains of a state without its state.json
@@ -285,12 +287,12 @@ def _place(data_root: Path, source: Path, backup: Backup, advertise_addr: str, u
         shutil.rmtree(fresh, ignore_errors=True)
 
 
-def _refuse_live_swarm(state_dir: Path, state: NodeState, vault: Vault) -> None:
+def _refuse_live_swarm(state_dir: Path, state: NodeState, sealer: KeySealer) -> None:
     """Ask the backup's managers, as the backup's node. Its own old address counts too: that host may still run."""
-    identity = IdentityStore(state_dir / CERTIFICATES, vault).load()
+    identity = IdentityStore(state_dir / CERTIFICATES, sealer).load()
     if identity is None:
         raise InvalidArgument(f"the backup has no {CERTIFICATE}")
-    addrs = {state.advertise_addr, *state.remote_managers, *addresses(state_dir, SystemClock(), vault)[1]}
+    addrs = {state.advertise_addr, *state.remote_managers, *addresses(state_dir, SystemClock(), sealer)[1]}
     probe = live_leader(addrs, lambda addr: channel(addr, identity, identity.root_pem))
     with ThreadPoolExecutor(1) as thread:  # the caller may have an event loop of its own
         leader = thread.submit(asyncio.run, probe).result()
@@ -306,9 +308,9 @@ def _addressed(state: NodeState, advertise_addr: str) -> NodeState:
     if not host or not port.isdecimal():
         raise InvalidArgument(f"--advertise-addr: {advertise_addr!r} is not an address with an optional port")
     listen = joined("::" if ":" in host else "0.0.0.0", split(state.listen_addr)[1])
-    asked = joined(host, port)
+    requested = joined(host, port)
     return msgspec.structs.replace(
-        state, listen_addr=listen, listen_asked="", advertise_addr=asked, advertise_asked=asked
+        state, listen_addr=listen, requested_listen="", advertise_addr=requested, requested_advertise=requested
     )
 
 

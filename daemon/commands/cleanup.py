@@ -53,9 +53,9 @@ def end_containers(config: Config) -> None:
 def _ask(method: str, path: str) -> Any:
     with closing(UnixConnection(SOCKET)) as connection:
         connection.request(method, path)
-        answer = connection.getresponse()
-        data = answer.read()
-    if answer.status >= 300 and answer.status != 404:
+        response = connection.getresponse()
+        data = response.read()
+    if response.status >= 300 and response.status != 404:
         raise Internal(f"{method} {path}: {data.decode(errors='replace').strip()}")
     return json.loads(data) if data else None
 

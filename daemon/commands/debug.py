@@ -35,12 +35,12 @@ def ask(host: str, question: str, method: str = "POST", body: bytes | None = Non
     try:
         headers = {"Content-Type": "application/json"} if body is not None else {}
         connection.request(method, f"/debug/{question}", body, headers)
-        answer = connection.getresponse()
-        said = answer.read()
+        response = connection.getresponse()
+        said = response.read()
     except OSError as error:
         raise Unavailable(f"no daemon answers at {host}: {error}") from None
     finally:
         connection.close()
-    if answer.status != 200:
+    if response.status != 200:
         raise InvalidArgument(str(msgspec.json.decode(said).get("message", "")))
     return said

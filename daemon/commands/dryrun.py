@@ -23,7 +23,7 @@ _PATH = re.compile(r"(/v[\d.]+)?/(\w+)(?:/([^/?]+))?(?:/(\w+))?")
 _MADE = ("secrets", "configs", "networks", "services")
 
 
-class Wish(NamedTuple):
+class Change(NamedTuple):
     """A client's intended change."""
 
     verb: str
@@ -34,12 +34,12 @@ class Wish(NamedTuple):
     body: dict[str, Any]
 
 
-class Rehearsal:
+class DryRun:
     """Between a client and the daemon at `target`."""
 
     def __init__(self, target: Path) -> None:
         self.target = target
-        self.wishes: list[Wish] = []
+        self.changes: list[Change] = []
         self._lock = threading.Lock()
 
     @contextlib.contextmanager
@@ -78,65 +78,67 @@ class Rehearsal:
                 server.shutdown()
                 thread.join()
 
-    def pass_on(self, asked: BaseHTTPRequestHandler) -> None:
+    def pass_on(self, handler: BaseHTTPRequestHandler) -> None:
         """Pass a question on, and add "made" objects to its answer."""
         connection = UnixConnection(str(self.target))
         try:
-            headers = {name: value for name, value in asked.headers.items() if name.lower() != "connection"}
-            connection.request(asked.command, asked.path, headers=headers)
-            answer = connection.getresponse()
-            body = answer.read()
+            headers = {name: value for name, value in handler.headers.items() if name.lower() != "connection"}
+            connection.request(handler.command, handler.path, headers=headers)
+            response = connection.getresponse()
+            body = response.read()
         except OSError as error:
-            _reply(asked, HTTPStatus.BAD_GATEWAY, {"message": f"no daemon answers: {error}"})
+            _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": f"no daemon answers: {error}"})
             return
         finally:
             connection.close()
-        match = _PATH.match(asked.path)
-        if answer.status == HTTPStatus.OK and match and match[2] in _MADE and not match[3]:
+        match = _PATH.match(handler.path)
+        if response.status == HTTPStatus.OK and match and match[2] in _MADE and not match[3]:
             body = json.dumps([*json.loads(body), *self._made(match[2])]).encode()
-        asked.send_response(answer.status)
-        for name, value in answer.getheaders():
+        handler.send_response(response.status)
+        for name, value in response.getheaders():
             if name.lower() not in ("content-length", "transfer-encoding", "connection", "date", "server"):
-                asked.send_header(name, value)
-        asked.send_header("Content-Length", str(len(body)))
-        asked.end_headers()
-        if asked.command != "HEAD":
-            asked.wfile.write(body)
+                handler.send_header(name, value)
+        handler.send_header("Content-Length", str(len(body)))
+        handler.end_headers()
+        if handler.command != "HEAD":
+            handler.wfile.write(body)
 
-    def write_down(self, asked: BaseHTTPRequestHandler) -> None:
+    def write_down(self, handler: BaseHTTPRequestHandler) -> None:
         """Write a change down without making it. The answer is the answer to a real change."""
-        text = asked.rfile.read(int(asked.headers.get("Content-Length") or 0))
-        match = _PATH.match(asked.path)
+        text = handler.rfile.read(int(handler.headers.get("Content-Length") or 0))
+        match = _PATH.match(handler.path)
         if match is None or match[2] not in _MADE:
             _reply(
-                asked, HTTPStatus.NOT_IMPLEMENTED, {"message": f"this is a rehearsal: {asked.path} is not part of it"}
+                handler,
+                HTTPStatus.NOT_IMPLEMENTED,
+                {"message": f"this is a rehearsal: {handler.path} is not part of it"},
             )
             return
-        verb = "remove" if asked.command == "DELETE" else "create" if match[3] == "create" else "update"
+        verb = "remove" if handler.command == "DELETE" else "create" if match[3] == "create" else "update"
         with self._lock:
-            self.wishes.append(Wish(verb, match[2], match[3] or "", json.loads(text) if text else {}))
-            number = len(self.wishes)
+            self.changes.append(Change(verb, match[2], match[3] or "", json.loads(text) if text else {}))
+            number = len(self.changes)
         if verb == "create":
-            _reply(asked, HTTPStatus.CREATED, {"ID": f"new{number}", "Id": f"new{number}", "Warning": ""})
+            _reply(handler, HTTPStatus.CREATED, {"ID": f"new{number}", "Id": f"new{number}", "Warning": ""})
         else:
-            _reply(asked, HTTPStatus.OK, {"Warnings": None})
+            _reply(handler, HTTPStatus.OK, {"Warnings": None})
 
     def _made(self, kind: str) -> list[dict[str, Any]]:
         """ "Made" objects in the form of a list's items."""
         stamp = "1970-01-01T00:00:00Z"
         return [
-            {"ID": f"new{number}", "Id": f"new{number}", "Name": wish.body.get("Name", ""), "Version": {"Index": 1},
-             "CreatedAt": stamp, "UpdatedAt": stamp, "Created": stamp, "Labels": wish.body.get("Labels"),
-             "Scope": "swarm", "Spec": {key: value for key, value in wish.body.items() if key != "Data"}}
-            for number, wish in enumerate(self.wishes, start=1)
-            if (wish.verb, wish.kind) == ("create", kind)
+            {"ID": f"new{number}", "Id": f"new{number}", "Name": change.body.get("Name", ""), "Version": {"Index": 1},
+             "CreatedAt": stamp, "UpdatedAt": stamp, "Created": stamp, "Labels": change.body.get("Labels"),
+             "Scope": "swarm", "Spec": {key: value for key, value in change.body.items() if key != "Data"}}
+            for number, change in enumerate(self.changes, start=1)
+            if (change.verb, change.kind) == ("create", kind)
         ]  # fmt: skip
 
 
-def _reply(asked: BaseHTTPRequestHandler, status: HTTPStatus, value: dict[str, Any]) -> None:
+def _reply(handler: BaseHTTPRequestHandler, status: HTTPStatus, value: dict[str, Any]) -> None:
     body = json.dumps(value).encode()
-    asked.send_response(status)
-    asked.send_header("Content-Type", "application/json")
-    asked.send_header("Content-Length", str(len(body)))
-    asked.end_headers()
-    asked.wfile.write(body)
+    handler.send_response(status)
+    handler.send_header("Content-Type", "application/json")
+    handler.send_header("Content-Length", str(len(body)))
+    handler.end_headers()
+    handler.wfile.write(body)

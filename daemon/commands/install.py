@@ -54,9 +54,9 @@ def install(words: Sequence[str]) -> str:
     _run("systemctl", "stop", *UNITS)  # sockets take up a new setting only without an open service
     _run("systemctl", "start", "shoald.socket")
     _run("systemctl", "start", "shoald.service")
-    if place := open_place(program):
+    if path := writable_ancestor(program):
         sys.stderr.write(
-            f"warning: other users than root may write to {place}, and so can have root run anything by this "
+            f"warning: other users than root may write to {path}, and so can have root run anything by this "
             "service: give the installation to root, or move it\n"
         )
     steps = [] if shutil.which("docker") else [GET_DOCKER]
@@ -104,13 +104,13 @@ def unit_text(unit: str, program: Path) -> str:
     return text.replace(str(PACKAGED), str(program))
 
 
-def open_place(program: Path) -> Path | None:
+def writable_ancestor(program: Path) -> Path | None:
     """The program itself, or the nearest directory above the program, if other users than root may write there."""
-    for place in (program, *program.parents):
-        found = place.stat()
+    for path in (program, *program.parents):
+        found = path.stat()
         others = stat.S_IWOTH | (stat.S_IWGRP if found.st_gid != 0 else 0)
         if found.st_uid != 0 or (found.st_mode & others and not found.st_mode & stat.S_ISVTX):
-            return place
+            return path
     return None
 
 

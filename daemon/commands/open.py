@@ -62,26 +62,26 @@ def link(address: str, key: str) -> str:
     return f"{address}#key={key}"
 
 
-def _ask(path: str, method: str, place: str, body: dict[str, str] | None = None) -> dict[str, str]:
+def _ask(path: str, method: str, address: str, body: dict[str, str] | None = None) -> dict[str, str]:
     """The daemon's answer. Raises InvalidArgument with its words, Unavailable."""
     connection = UnixConnection(path, ASK_S)
     try:
         headers = {"Content-Type": "application/json"} if body else {}
-        connection.request(method, place, msgspec.json.encode(body) if body else None, headers)
-        answer = connection.getresponse()
-        found: dict[str, str] = msgspec.json.decode(answer.read())
+        connection.request(method, address, msgspec.json.encode(body) if body else None, headers)
+        response = connection.getresponse()
+        found: dict[str, str] = msgspec.json.decode(response.read())
     except OSError as error:
         raise Unavailable(f"no daemon answers at unix://{path}: {error}") from None
     finally:
         connection.close()
-    if answer.status >= 400:
+    if response.status >= 400:
         raise InvalidArgument(found.get("message", ""))
     return found
 
 
 async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bool) -> None:
-    from daemon.ui.backend import Desk  # late: `--key` and `--help` do without
-    from daemon.ui.server import Page, read_files
+    from daemon.ui.backend import UiBackend  # late: `--key` and `--help` do without
+    from daemon.ui.server import UiServer, read_files
 
     importlib.import_module("encodings.idna")  # the last late import: files of other users can't be read any more
     privileges.keep((), for_good=True)
@@ -89,15 +89,15 @@ async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bo
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
-    desk = Desk(path, read_only=read_only)
-    page = Page(desk.dial, read_files(), names=("localhost",))
+    backend = UiBackend(path, read_only=read_only)
+    page = UiServer(backend.dial, read_files(), names=("localhost",))
     try:
         page.app.add_listener(await loop.create_server(page.app.protocol_factory(), sock=listener))
         address = f"http://{ADDRESS}:{listener.getsockname()[1]}/"
-        sys.stdout.write(f"{link(address, desk.sessions.new_key(user))}\n")
+        sys.stdout.write(f"{link(address, backend.sessions.new_key(user))}\n")
         sys.stdout.flush()
         sys.stderr.write("This link opens the page once. Ctrl-C ends it.\n")
         await stop.wait()
     finally:
         await page.close()
-        await desk.close()
+        await backend.close()

@@ -21,7 +21,7 @@ import msgspec
 from api.errors import InvalidArgument, Unavailable
 from api.types import lenient
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
-from daemon.commands.dryrun import Rehearsal, Wish
+from daemon.commands.dryrun import Change, DryRun
 from daemon.commands.unixhttp import UnixConnection
 from daemon.hosts import DEFAULT_HOST, split_host
 from daemon.stackcli import stack
@@ -48,19 +48,19 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument(f"{given.host}: only a unix socket can be asked")
     files = [word for file in given.compose_file for word in ("-c", file)]
     target = Path(path)
-    wishes = rehearsed(target, [*files, *["--prune"] * given.prune, given.stack])
-    return "\n".join(told(target, wishes)) or "nothing would change"
+    changes = dry_run(target, [*files, *["--prune"] * given.prune, given.stack])
+    return "\n".join(describe(target, changes)) or "nothing would change"
 
 
-def rehearsed(
+def dry_run(
     target: Path,
     arguments: Sequence[str],
     text: str | None = None,
     user: int | None = None,
     cancelled: threading.Event | None = None,
-) -> list[Wish]:
+) -> list[Change]:
     """The docker CLI's intended changes. `text`, `user`, `cancelled`: see `stackcli.stack`."""
-    rehearsal = Rehearsal(target)
+    rehearsal = DryRun(target)
     with tempfile.TemporaryDirectory(prefix="shoald-plan-") as directory:
         socket = Path(directory) / "docker.sock"
         with rehearsal.listen(socket):
@@ -68,22 +68,22 @@ def rehearsed(
                 os.chown(directory, user, user)
                 os.chown(socket, user, user)
             stack(socket, ["deploy", *arguments], text, user, cancelled)
-    return rehearsal.wishes
+    return rehearsal.changes
 
 
-def told(target: Path, wishes: Sequence[Wish]) -> Iterator[str]:
+def describe(target: Path, changes: Sequence[Change]) -> Iterator[str]:
     """A line for each object to be made or removed, and for each service its changes."""
-    networks = {each["Name"]: str(each["Id"]) for each in _asked(target, "/networks")}
-    for wish in wishes:
-        noun = wish.kind.removesuffix("s")
-        if wish.verb == "remove":
-            yield f"{noun} {wish.ref} would be removed"
-        elif wish.verb == "create":
-            yield f"{noun} {wish.body.get('Name', '')} would be made"
-        elif wish.kind == "services":
-            now = _asked(target, f"/services/{quote(wish.ref)}")["Spec"]
+    networks = {each["Name"]: str(each["Id"]) for each in _request(target, "/networks")}
+    for change in changes:
+        noun = change.kind.removesuffix("s")
+        if change.verb == "remove":
+            yield f"{noun} {change.ref} would be removed"
+        elif change.verb == "create":
+            yield f"{noun} {change.body.get('Name', '')} would be made"
+        elif change.kind == "services":
+            now = _request(target, f"/services/{quote(change.ref)}")["Spec"]
             present = _spec(now, {})
-            yield from compared(present, _spec(wish.body, networks, present))
+            yield from compared(present, _spec(change.body, networks, present))
 
 
 def compared(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
@@ -120,22 +120,22 @@ def _spec(body: Mapping[str, Any], networks: Mapping[str, str], before: ServiceS
     """In the managers' form, with its networks by id. `before`: the service's present spec."""
     spec = service_spec(counted(lenient.decode(json.dumps(body).encode(), ServiceSpec), before))
     template = spec.task_template
-    places: list[NetworkAttachmentConfig] = [
+    attachments: list[NetworkAttachmentConfig] = [
         msgspec.structs.replace(each, target=networks.get(each.target, each.target)) for each in template.networks
     ]
-    return msgspec.structs.replace(spec, task_template=msgspec.structs.replace(template, networks=places))
+    return msgspec.structs.replace(spec, task_template=msgspec.structs.replace(template, networks=attachments))
 
 
-def _asked(target: Path, path: str) -> Any:
+def _request(target: Path, path: str) -> Any:
     connection = UnixConnection(str(target))
     try:
         connection.request("GET", f"/v1.44{path}")
-        answer = connection.getresponse()
-        value = json.loads(answer.read())
+        response = connection.getresponse()
+        value = json.loads(response.read())
     except OSError as error:
         raise Unavailable(f"no daemon answers at {target}: {error}") from None
     finally:
         connection.close()
-    if answer.status != 200:
+    if response.status != 200:
         raise InvalidArgument(str(value.get("message", "")))
     return value

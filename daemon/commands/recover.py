@@ -28,16 +28,16 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse_args(list(words))
     if not given.remove and not given.remove_all:
-        return "\n".join(told(msgspec.json.decode(ask(given.host, "losses", "GET"), type=Losses)))
-    wish = msgspec.json.encode(Removal(ids=given.remove or [], all=given.remove_all))
-    before = msgspec.json.decode(ask(given.host, "losses/remove", "POST", wish), type=Losses)
+        return "\n".join(describe(msgspec.json.decode(ask(given.host, "losses", "GET"), type=Losses)))
+    body = msgspec.json.encode(Removal(ids=given.remove or [], all=given.remove_all))
+    before = msgspec.json.decode(ask(given.host, "losses/remove", "POST", body), type=Losses)
     after = msgspec.json.decode(ask(given.host, "losses", "GET"), type=Losses)
     left = {each.id for each in after.unknown}
     gone = [each.id for each in before.unknown if each.id not in left]
     return "\n".join([*(f"removed {each}" for each in gone), f"{len(left)} unknown containers are left"])
 
 
-def told(losses: Losses) -> Iterator[str]:
+def describe(losses: Losses) -> Iterator[str]:
     """The answer in lines. Pure."""
     for each in losses.rebuilt:
         kept = f"; the old file is {each.kept}" if each.kept else ""

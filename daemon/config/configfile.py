@@ -8,7 +8,7 @@ from typing import Any
 
 from api.errors import InvalidArgument
 from base.text import decoded
-from daemon.config.errors import Refusals
+from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL
 
 _FORMS = {
@@ -32,7 +32,7 @@ _OTHER_NAMES = {"graph": "data-root", "host-gateway-ips": "host-gateway-ip"}
 _PROXIES = ("http-proxy", "https-proxy", "no-proxy")
 
 
-def read(path: Path, *, required: bool, refusals: Refusals) -> dict[str, Any]:
+def read(path: Path, *, required: bool, refusals: ConfigErrors) -> dict[str, Any]:
     """The settings by their keys; null counts as absent. Raises InvalidArgument naming file, line and cause for an
     unreadable file; single wrong settings go to `refusals`."""
     try:
@@ -46,8 +46,8 @@ def read(path: Path, *, required: bool, refusals: Refusals) -> dict[str, Any]:
     try:
         settings = json.loads(text) if text.strip() else {}
     except json.JSONDecodeError as error:
-        place = f"line {error.lineno}, column {error.colno}"
-        raise InvalidArgument(f"unable to configure the daemon with file {path}: {place}: {error.msg}") from None
+        position = f"line {error.lineno}, column {error.colno}"
+        raise InvalidArgument(f"unable to configure the daemon with file {path}: {position}: {error.msg}") from None
     except RecursionError:
         raise InvalidArgument(f"unable to configure the daemon with file {path}: it is nested too deep") from None
     if not isinstance(settings, dict):
@@ -72,7 +72,7 @@ def _flat(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
     return flat
 
 
-def _checked(path: Path, settings: dict[str, Any], refusals: Refusals) -> dict[str, Any]:
+def _checked(path: Path, settings: dict[str, Any], refusals: ConfigErrors) -> dict[str, Any]:
     found = {}
     for key, value in settings.items():
         with refusals.gathered():

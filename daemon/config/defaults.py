@@ -9,7 +9,7 @@ from typing import Any
 from api.errors import InvalidArgument
 from api.types.container import Ulimit
 from base.text import size, whole
-from daemon.config.errors import Refusals
+from daemon.config.errors import ConfigErrors
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.security import check_security
 from worker.engine.runtime.host import RLIMITS
@@ -18,7 +18,7 @@ _OWN_PROFILE = ("", "builtin", "default")
 """Words for the default seccomp profile."""
 
 
-def take(settings: dict[str, Any], refusals: Refusals) -> Defaults:
+def take(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
     """Remove the settings for containers from `settings`."""
     for key, reader in _READERS.items():
         refusals.read(settings, key, reader)

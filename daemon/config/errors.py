@@ -9,7 +9,7 @@ from typing import Any
 from api.errors import InvalidArgument
 
 
-class Refusals:
+class ConfigErrors:
     """The refusals of a configuration."""
 
     def __init__(self) -> None:

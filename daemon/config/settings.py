@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from daemon import version
 from daemon.config import configfile, defaults
-from daemon.config.errors import Refusals
+from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
 from daemon.config.parse import READERS, AddressPool, number, runtime_command
 from daemon.hosts import DEFAULT_HOST
@@ -124,7 +124,7 @@ def load(argv: Sequence[str]) -> Config:
     given = {key: value for key, value in vars(parser.parse_args(argv)).items() if value is not None}
     given.pop("validate", None)
     path = Path(given.pop("config_file", None) or DEFAULT_CONFIG_FILE)
-    refusals = Refusals()
+    refusals = ConfigErrors()
     settings = configfile.read(path, required=path != DEFAULT_CONFIG_FILE, refusals=refusals)
     flags = {key.replace("_", "-"): value for key, value in given.items()}
     with refusals.gathered():
@@ -157,16 +157,18 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _add(parser: argparse.ArgumentParser, option: Option | Foreign) -> None:
-    told = option.help if isinstance(option, Option) else argparse.SUPPRESS
+    text = option.help if isinstance(option, Option) else argparse.SUPPRESS
     name = option.key.replace("-", "_")
     if option.kind == "switch":
-        parser.add_argument(*option.flags, dest=name, nargs="?", const=True, type=_truth, metavar="BOOL", help=told)
+        parser.add_argument(
+            *option.flags, dest=name, nargs="?", const=True, type=_parse_bool, metavar="BOOL", help=text
+        )
     else:
         action = "store" if option.kind in ("text", "number") else "append"
-        parser.add_argument(*option.flags, dest=name, action=action, help=told)
+        parser.add_argument(*option.flags, dest=name, action=action, help=text)
 
 
-def _truth(text: str) -> bool:
+def _parse_bool(text: str) -> bool:
     """Go's words, since `--icc=false` is written so for dockerd."""
     words = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
     if text.lower() not in words:
@@ -174,7 +176,7 @@ def _truth(text: str) -> bool:
     return words[text.lower()]
 
 
-def _read(settings: dict[str, Any], refusals: Refusals) -> Config:
+def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     """The configuration from all accepted settings."""
     for option in ALL:
         if option.kind == "number":
@@ -199,7 +201,7 @@ def _read(settings: dict[str, Any], refusals: Refusals) -> Config:
     return Config(**values, containers=containers, without_effect=tuple(idle))
 
 
-def _read_runtimes(settings: dict[str, Any], refusals: Refusals) -> None:
+def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:
     """The runtime of --runtime, or the default runtime by its name, serves containers without a runtime of their
     own."""
     given = settings.pop("runtimes", {})

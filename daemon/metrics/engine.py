@@ -21,13 +21,13 @@ from prometheus_client.registry import Collector
 
 from api.errors import ShoalError
 from api.types.system import SystemInfo
-from base.histogram import Durations
-from base.ipc.channel import Line
-from base.ipc.socketpairs import Answering
+from base.histogram import DurationHistogram
+from base.ipc.channel import Channel
+from base.ipc.socketpairs import PairServer
 from base.supervise import TaskOwner
 from daemon.engine import Engine
 from daemon.metrics.families import histogram, histograms
-from daemon.metrics.swarm import swarm_figures
+from daemon.metrics.swarm import swarm_metrics
 from daemon.swarm.swarm import Swarm
 from daemon.system import System
 from worker.engine.events.bus import Subscription
@@ -55,13 +55,13 @@ class Metrics:
         self._engine, self._system, self._swarm = engine, system, swarm
         self._containers = containers
         self._owner = TaskOwner("metrics")
-        self.answering = Answering("metrics-readers", self._serve, READERS_MAX)
+        self.answering = PairServer("metrics-readers", self._serve, READERS_MAX)
         self._events: Counter[tuple[str, str]] = Counter()
         self._now = _Now()
         self._registry = CollectorRegistry()
         self._registry.register(self._now)
         ProcessCollector(registry=self._registry)
-        self._actions = {action: Durations() for action in ACTIONS.values()}
+        self._actions = {action: DurationHistogram() for action in ACTIONS.values()}
         self._actions["start"] = engine.containers.starts  # includes starts of tasks and by restart policies
         self._requests = Histogram(
             "shoal_http_request_duration_seconds",
@@ -89,7 +89,7 @@ class Metrics:
             self._events[event.type, event.action.partition(":")[0]] += 1
 
     async def _serve(self, connection: socket.socket) -> None:
-        line = await Line.over(connection)
+        line = await Channel.over(connection)
         try:
             await line.send(await self._text())
         except ConnectionError:
@@ -99,15 +99,15 @@ class Metrics:
 
     async def _text(self) -> bytes:
         info = await self._system.info()
-        figures = [
-            *engine_figures(info),
-            *event_figures(self._events),
+        metrics = [
+            *engine_metrics(info),
+            *event_metrics(self._events),
             *self._work(),
-            *swarm_figures(self._swarm, self._engine.networks.lag),
+            *swarm_metrics(self._swarm, self._engine.networks.lag),
         ]
         if self._containers:
-            figures += container_figures(await self._uses())
-        self._now.figures = figures
+            metrics += container_metrics(await self._usages())
+        self._now.metrics = metrics
         return generate_latest(self._registry)
 
     def _work(self) -> Iterator[Metric]:
@@ -143,12 +143,12 @@ class Metrics:
         for what, durations in (("pulls", pulls), ("builds", builds), ("starts", self._engine.containers.starts)):
             yield CounterMetricFamily(f"shoal_{what}_failed", f"The number of {what} that failed", durations.failed)
 
-    async def _uses(self) -> list[dict[str, Any]]:
+    async def _usages(self) -> list[dict[str, Any]]:
         """A reading of each running container."""
-        gate = asyncio.Semaphore(AT_ONCE)
+        limit = asyncio.Semaphore(AT_ONCE)
 
         async def one(ref: str) -> dict[str, Any] | None:
-            async with gate:
+            async with limit:
                 try:
                     async for reading in await self._engine.containers.stats(ref, stream=False, once=True):
                         return reading
@@ -167,13 +167,13 @@ class _Now(Collector):
     """The readings for the present answer."""
 
     def __init__(self) -> None:
-        self.figures: list[Metric] = []
+        self.metrics: list[Metric] = []
 
     def collect(self) -> Iterable[Metric]:
-        return self.figures
+        return self.metrics
 
 
-def engine_figures(info: SystemInfo) -> Iterator[Metric]:
+def engine_metrics(info: SystemInfo) -> Iterator[Metric]:
     """Figures of the host and its containers. Pure."""
     about = {
         "version": info.server_version,
@@ -218,7 +218,7 @@ def engine_figures(info: SystemInfo) -> Iterator[Metric]:
         yield GaugeMetricFamily(name, help_, value=value)
 
 
-def event_figures(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
+def event_metrics(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
     """Pure."""
     yield CounterMetricFamily("engine_daemon_events", "The number of events logged", value=events.total())
     each = CounterMetricFamily("shoal_events", "The number of events by what they tell", labels=["type", "action"])
@@ -227,7 +227,7 @@ def event_figures(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
     yield each
 
 
-def container_figures(readings: Iterable[dict[str, Any]]) -> Iterator[Metric]:
+def container_metrics(readings: Iterable[dict[str, Any]]) -> Iterator[Metric]:
     """Figures of containers' use. Pure."""
     labels = ["id", "name", "image"]
     cpu = CounterMetricFamily("container_cpu_usage_seconds", "Cumulative cpu time consumed in seconds", labels=labels)

@@ -8,17 +8,17 @@ from itertools import accumulate
 from prometheus_client.core import HistogramMetricFamily
 from prometheus_client.utils import floatToGoString
 
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 
 
-def histogram(name: str, help_: str, durations: Durations) -> HistogramMetricFamily:
+def histogram(name: str, help_: str, durations: DurationHistogram) -> HistogramMetricFamily:
     """For a single kind of work."""
     found = HistogramMetricFamily(name, help_)
     found.add_metric([], _buckets(durations), durations.total_s)
     return found
 
 
-def histograms(name: str, help_: str, label: str, each: Mapping[str, Durations]) -> HistogramMetricFamily:
+def histograms(name: str, help_: str, label: str, each: Mapping[str, DurationHistogram]) -> HistogramMetricFamily:
     """Of several, by the label's value."""
     found = HistogramMetricFamily(name, help_, labels=[label])
     for value, durations in each.items():
@@ -26,6 +26,6 @@ def histograms(name: str, help_: str, label: str, each: Mapping[str, Durations])
     return found
 
 
-def _buckets(durations: Durations) -> list[tuple[str, float]]:
+def _buckets(durations: DurationHistogram) -> list[tuple[str, float]]:
     bounds = [*map(floatToGoString, durations.bounds_s), "+Inf"]
     return list(zip(bounds, accumulate(durations.counts), strict=True))

@@ -12,7 +12,7 @@ from api.errors import Unavailable
 from api.server.app import App
 from api.server.http import Route
 from api.server.process import serve
-from base.ipc.channel import Line
+from base.ipc.channel import Channel
 from base.ipc.socketpairs import dial
 
 TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -22,10 +22,10 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
     """See `base/unprivileged_main.py`. `given` has the `names` of this machine."""
 
     async def run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
-        async def answer(request: web.Request) -> web.StreamResponse:
+        async def respond(request: web.Request) -> web.StreamResponse:
             del request
             try:
-                line = await Line.over(await dial(daemon))
+                line = await Channel.over(await dial(daemon))
                 try:
                     text = await line.receive(bytes)
                 finally:
@@ -34,7 +34,7 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
                 raise Unavailable(f"the daemon does not answer: {error}") from None
             return web.Response(body=text, headers={"Content-Type": TYPE})
 
-        app = App([Route("GET", "/metrics", answer)], server_name="Shoal", names=given["names"])
+        app = App([Route("GET", "/metrics", respond)], server_name="Shoal", names=given["names"])
         await serve(app, daemon, listening)
 
     return run

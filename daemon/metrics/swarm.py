@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from raft.status import Status
 
 
-def swarm_figures(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
+def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     """By the names that swarmkit has. `network_lag`: see `Overlays.lag`."""
     info = swarm.info()
     about = GaugeMetricFamily("swarm_node_info", "Information related to the swarm", labels=["swarm_id", "node_id"])
@@ -53,9 +53,9 @@ def swarm_figures(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     )
     yield from _raft(manager, raft)
     yield from _dispatcher(manager.dispatcher)
-    yield from _uses(manager)
+    yield from _usages(manager)
     if raft.is_leader:  # an alert for each trouble, and not for each manager
-        yield _troubles(manager)
+        yield _problems(manager)
     yield GaugeMetricFamily(
         "shoal_store_index",
         "The index of the log up to which this manager's store stands",
@@ -65,19 +65,19 @@ def swarm_figures(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
 
 
 def _raft(manager: Manager, raft: Status) -> Iterator[Metric]:
-    figures = manager.raft.figures
+    metrics = manager.raft.metrics
     for name, help_, value in (
         ("term", "The present term of Raft", raft.term),
         ("commit_index", "The last entry of the log that a majority has", raft.commit),
         ("applied_index", "The last entry of the log that this manager has applied", raft.applied),
     ):
         yield GaugeMetricFamily(f"shoal_raft_{name}", help_, value=value)
-    yield CounterMetricFamily("shoal_raft_proposals", "Entries that this manager proposed", value=figures.proposals)
+    yield CounterMetricFamily("shoal_raft_proposals", "Entries that this manager proposed", value=metrics.proposals)
     yield CounterMetricFamily(
-        "shoal_raft_leader_changes", "How often another manager was found to lead", value=figures.leaders
+        "shoal_raft_leader_changes", "How often another manager was found to lead", value=metrics.leaders
     )
-    yield histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", figures.commits)
-    yield histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", figures.snapshots)
+    yield histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", metrics.commits)
+    yield histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", metrics.snapshots)
 
 
 def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
@@ -85,16 +85,16 @@ def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
         "shoal_dispatcher_sessions", "Nodes that this manager gives their tasks", value=dispatcher.sessions()
     )
     yield CounterMetricFamily(
-        "shoal_dispatcher_assignments", "Messages that told a node of its tasks", value=dispatcher.figures.assignments
+        "shoal_dispatcher_assignments", "Messages that told a node of its tasks", value=dispatcher.metrics.assignments
     )
     yield histogram(
         "swarm_dispatcher_scheduling_delay_seconds",
         "Scheduling delay is the time a task takes to go from NEW to RUNNING state",
-        dispatcher.figures.delays,
+        dispatcher.metrics.delays,
     )
 
 
-def _uses(manager: Manager) -> Iterator[Metric]:
+def _usages(manager: Manager) -> Iterator[Metric]:
     """Of all nodes, on the leader alone: the others are not told."""
     labels = ["node_id", "node"]
     cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "What of a node's processors is used, from 0 to 1", labels=labels)
@@ -102,22 +102,22 @@ def _uses(manager: Manager) -> Iterator[Metric]:
     disk = GaugeMetricFamily("shoal_node_disk_used_bytes", "What of the disk with its data a node uses", labels=labels)
     size = GaugeMetricFamily("shoal_node_disk_size_bytes", "The size of that disk", labels=labels)
     view = manager.store.view()
-    for node_id, use in manager.dispatcher.uses().items():
+    for node_id, usage in manager.dispatcher.usages().items():
         node = view.get(Node, node_id)
         if node is not None and node.description is not None:
             names = [node_id, node.description.hostname]
-            cpu.add_metric(names, use.cpu / 1000)
-            memory.add_metric(names, use.memory_bytes)
-            disk.add_metric(names, use.disk_bytes)
-            size.add_metric(names, use.disk_size)
+            cpu.add_metric(names, usage.cpu / 1000)
+            memory.add_metric(names, usage.memory_bytes)
+            disk.add_metric(names, usage.disk_bytes)
+            size.add_metric(names, usage.disk_size)
     yield from (cpu, memory, disk, size)
 
 
-def _troubles(manager: Manager) -> Metric:
+def _problems(manager: Manager) -> Metric:
     found = GaugeMetricFamily(
         "shoal_trouble", "How many things are wrong, by what they are about", labels=["about", "kind", "name"]
     )
-    for labels, count in Counter((each.about, each.kind, each.name) for each in manager.troubles()).items():
+    for labels, count in Counter((each.about, each.kind, each.name) for each in manager.problems()).items():
         found.add_metric(labels, count)
     return found
 
@@ -141,8 +141,8 @@ def _objects(manager: Manager) -> Iterator[Metric]:
     for name, count in (
         ("services", len(view.all(Service))),
         ("networks", len(view.all(SwarmNetwork))),
-        ("secrets", len(view.payloads("secret"))),
-        ("configs", len(view.payloads("config"))),
+        ("secrets", len(view.dependencies("secret"))),
+        ("configs", len(view.dependencies("config"))),
     ):
         help_ = f"The number of {name} in the cluster object store"
         yield GaugeMetricFamily(f"swarm_manager_{name}_total", help_, value=count)

@@ -153,8 +153,8 @@ def way_home(listen: str, advertise: str, interfaces: Interfaces) -> str:
     bound, port = split(listen)
     if not ipaddress.ip_address(bound).is_unspecified:
         return listen
-    told = host_of(advertise)
-    return joined(told if interfaces.has(told) else "127.0.0.1", port)
+    advertised = host_of(advertise)
+    return joined(advertised if interfaces.has(advertised) else "127.0.0.1", port)
 
 
 def address_towards(peer: str) -> str:
@@ -197,18 +197,18 @@ def addressed(
     interfaces = interfaces.towards(remotes)
     bound = resolve_listen(listen, interfaces)
     if kept is not None and not advertise and still_there(kept.advertise_addr, interfaces):
-        told, advertise = kept.advertise_addr, kept.advertise_asked
+        advertised, advertise = kept.advertise_addr, kept.requested_advertise
     else:
-        told = resolve_advertise(advertise, default, bound, interfaces)
-    if ipaddress.ip_address(host_of(told)).version == 6 and host_of(bound) == "0.0.0.0":
+        advertised = resolve_advertise(advertise, default, bound, interfaces)
+    if ipaddress.ip_address(host_of(advertised)).version == 6 and host_of(bound) == "0.0.0.0":
         bound = joined("::", split(bound)[1])  # takes IPv4, too
     return NodeState(
         listen_addr=bound,
-        advertise_addr=told,
+        advertise_addr=advertised,
         remote_managers=list(remotes),
-        listen_asked=listen,
-        advertise_asked=advertise,
-        advertise_local=still_there(told, interfaces),
+        requested_listen=listen,
+        requested_advertise=advertise,
+        advertise_local=still_there(advertised, interfaces),
         default_advertise=default,
         data_path_addr=resolve_data_path(path, interfaces) or (kept.data_path_addr if kept is not None else ""),
     )
@@ -222,25 +222,25 @@ def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeS
     interface is looked up again. Without a new address, the old address stays.
     """
     moved = bool(default) and default != state.default_advertise
-    local = state.advertise_local or not state.advertise_asked
+    local = state.advertise_local or not state.requested_advertise
     try:
         bound = state.listen_addr
-        if state.listen_asked and not is_literal(state.listen_asked):
-            bound = resolve_listen(state.listen_asked, interfaces)
+        if state.requested_listen and not is_literal(state.requested_listen):
+            bound = resolve_listen(state.requested_listen, interfaces)
         anywhere = joined("0.0.0.0", split(bound)[1])
         if moved or (local and not still_there(state.advertise_addr, interfaces)):
-            told = resolve_advertise("", default, anywhere, interfaces)
-        elif state.advertise_asked and not is_literal(state.advertise_asked):
-            told = resolve_advertise(state.advertise_asked, default, bound, interfaces)
+            advertised = resolve_advertise("", default, anywhere, interfaces)
+        elif state.requested_advertise and not is_literal(state.requested_advertise):
+            advertised = resolve_advertise(state.requested_advertise, default, bound, interfaces)
         else:
-            told = state.advertise_addr
+            advertised = state.advertise_addr
     except InvalidArgument as error:
         log.warning("the node's address was not found anew reason=%s", error)
         return state
-    if told != state.advertise_addr and not still_there(bound, interfaces):
-        bound = joined(host_of(told), split(bound)[1])
+    if advertised != state.advertise_addr and not still_there(bound, interfaces):
+        bound = joined(host_of(advertised), split(bound)[1])
     return msgspec.structs.replace(
-        state, listen_addr=bound, advertise_addr=told, default_advertise=default or state.default_advertise
+        state, listen_addr=bound, advertise_addr=advertised, default_advertise=default or state.default_advertise
     )
 
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from manager import logarchive
 from manager.manager import Manager
 
@@ -14,10 +14,10 @@ from manager.manager import Manager
 class Autolock:
     """Of one membership."""
 
-    def __init__(self, vault: Vault, save_identity: Callable[[], None], directory: Path) -> None:
+    def __init__(self, sealer: KeySealer, save_identity: Callable[[], None], directory: Path) -> None:
         """`save_identity` writes the node's key as the vault says; `directory` is the membership's."""
         self._directory = directory
-        self._vault = vault
+        self._sealer = sealer
         self._save_identity = save_identity
         self._applied = False
         """Since the daemon's start. A crash may have left files in the state before a change."""
@@ -39,13 +39,13 @@ class Autolock:
     def _apply(self, unlock_key: str, reseal: Callable[[], None]) -> None:
         """After a crash in between, the unlock key opens the files, or no key is needed."""
         if unlock_key:
-            if self._vault.lock(unlock_key) or not self._applied:
+            if self._sealer.lock(unlock_key) or not self._applied:
                 self._save_identity()
                 reseal()
-                logarchive.reseal(self._directory, self._vault)
-        elif self._vault.there:
-            self._vault.release()
+                logarchive.reseal(self._directory, self._sealer)
+        elif self._sealer.there:
+            self._sealer.release()
             reseal()
             self._save_identity()
-            self._vault.remove()
+            self._sealer.remove()
         self._applied = True

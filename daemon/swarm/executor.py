@@ -28,7 +28,7 @@ def task_engine(engine: Engine, reach: Reach, *, options: bool) -> EngineAdapter
     """What runs this node's tasks. For `reach` and `options` see `EngineAdapter`."""
     images = EngineImages(engine.store, engine.registries)
     adapter = EngineAdapter(engine.containers, images, engine.volumes, engine.networks, reach, options=options)
-    engine.containers.handing.source = adapter.files_of
+    engine.containers.secret_mounts.source = adapter.files_of
     return adapter
 
 

@@ -24,7 +24,7 @@ from base.clock import Clock
 from base.supervise import TaskOwner
 from base.undumpable import leave_no_core
 from ca import client
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from ca.certificates import read_root
 from ca.identity import Identity
 from daemon.config.settings import Config
@@ -37,10 +37,10 @@ from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
 from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
 from manager import logarchive
-from manager.cluster.bootstrap import found
-from manager.events import Tell
+from manager.cluster.bootstrap import init_cluster
+from manager.events import Emit
 from manager.manager import Manager
-from manager.recovery import found_anew
+from manager.recovery import force_new_cluster
 from worker.agent.agent import Agent
 from worker.agent.clockskew import ClockSeen
 from worker.exec.controller import TaskEngine
@@ -78,9 +78,9 @@ class Membership:
         remove_tasks: Callable[[], Awaitable[None]],
         description: Callable[[], NodeDescription],
         clock: Clock,
-        tell: Tell,
+        emit: Emit,
     ) -> None:
-        """`remove_tasks` removes every container of a swarm task from the engine; `tell` takes a manager's events."""
+        """`remove_tasks` removes every container of a swarm task from the engine; `emit` takes a manager's events."""
         leave_no_core()
         self._config = config
         self._directory: Path = config.data_root / "swarm"
@@ -88,12 +88,12 @@ class Membership:
         self._remove_tasks = remove_tasks
         self._description = description
         self._clock = clock
-        self._tell = tell
+        self._emit = emit
         self._member: SwarmMember | None = None
-        self._phase = Phase.OUTSIDE
+        self._phase = Phase.INACTIVE
         self._error = ""
         """The reason for the phases STRANDED and LOST."""
-        self._vault = Vault(self._directory / "certificates")
+        self._sealer = KeySealer(self._directory / "certificates")
         self._lock = asyncio.Lock()
         self._owner = TaskOwner("membership")
 
@@ -101,8 +101,8 @@ class Membership:
 
     async def start_up(self) -> None:
         """Return to this node's swarm, in the background: the engine serves meanwhile. `docker info` shows failures."""
-        self._vault = Vault(self._directory / "certificates")
-        if files.half_made(self._directory) and not completed(self._directory, self._vault):
+        self._sealer = KeySealer(self._directory / "certificates")
+        if files.half_made(self._directory) and not completed(self._directory, self._sealer):
             log.info("a membership that was half made, or half removed, is removed")
             self._wipe()
         if not files.holds_anything(self._directory):
@@ -118,7 +118,7 @@ class Membership:
     async def _take_up(self) -> asyncio.Task[None]:
         """Go on as the member of the files; the task ends with the start. Raises as `found_again`."""
         default = self._config.swarm_default_advertise_addr
-        return self._resume(*await found_again(self._directory, self._vault, self._clock, default))
+        return self._resume(*await found_again(self._directory, self._sealer, self._clock, default))
 
     def _give_up(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
@@ -151,7 +151,7 @@ class Membership:
             if self._member is not None:
                 await self._member.stop()
 
-    def describe_anew(self) -> None:
+    def refresh_description(self) -> None:
         """By another session of the agent."""
         if self._member is not None:
             self._member.agent.reconnect()
@@ -165,7 +165,7 @@ class Membership:
         if self._member is None:
             raise Unavailable(self._error) if self._error else NotInSwarm(NOT_A_MANAGER)
         if self._member.manager is None:
-            if self._phase is Phase.RETURNING:
+            if self._phase is Phase.RESTARTING:
                 raise Unavailable("this node is coming back to its swarm; try again in a moment")
             if self._member.fault and self._member.identity.role == "manager":
                 raise Unavailable(self._member.fault)
@@ -176,7 +176,7 @@ class Membership:
         """Returns when this manager is back, or has failed to start."""
         if self._phase is not Phase.LOCKED:
             raise Conflict("swarm is not locked") if self._member is not None else NotInSwarm(NOT_IN_SWARM)
-        self._vault.open(unlock_key)
+        self._sealer.open(unlock_key)
         try:
             returning = await self._take_up()
         except (Internal, InvalidArgument, OSError, ValueError) as error:
@@ -218,7 +218,7 @@ class Membership:
         availability = _availability(request.availability)
         state = self._addresses(request, path=request.data_path_addr)
         root = read_root(self._config.swarm_root_ca) if self._config.swarm_root_ca is not None else None
-        founding = found(request.spec, state.advertise_addr, self._clock, root, wire, availability)
+        founding = init_cluster(request.spec, state.advertise_addr, self._clock, root, wire, availability)
         return await self._enter(self._make(state, founding.identity), lambda member: member.start(founding))
 
     async def _force_new_cluster(self, member: SwarmMember, request: SwarmInit) -> SwarmMember:
@@ -234,7 +234,7 @@ class Membership:
         await member.stop()
         self._member = None
         try:
-            await asyncio.to_thread(found_anew, self._directory, state.advertise_addr, self._clock, self._vault)
+            await asyncio.to_thread(force_new_cluster, self._directory, state.advertise_addr, self._clock, self._sealer)
             fresh = self._make(state, member.identity)
             try:
                 await fresh.start()
@@ -246,7 +246,7 @@ class Membership:
             raise
         fresh.commit()
         self._member = fresh
-        self._happened(Event.BEGUN_ANEW)
+        self._happened(Event.FORCED_NEW_CLUSTER)
         return fresh
 
     async def join(self, request: SwarmJoin) -> None:
@@ -298,7 +298,7 @@ class Membership:
             return SwarmInfo(local_node_state=shown(self._phase), error=self._error)
         awaited = self._phase is Phase.ENTERED and not self._member.ready
         state = shown(self._phase, awaited=awaited, lost_log=self._member.lost_log)
-        return swarm_info(self._member, state, self._error or (self._member.trouble if awaited else self._member.fault))
+        return swarm_info(self._member, state, self._error or (self._member.problem if awaited else self._member.fault))
 
     # --- steps --------------------------------------------------------------------------------------------------
 
@@ -310,8 +310,8 @@ class Membership:
             self._engine,
             self._description,
             self._clock,
-            self._tell,
-            self._vault,
+            self._emit,
+            self._sealer,
             self._config.exec_root / "late",
         )
 
@@ -324,8 +324,8 @@ class Membership:
         kept: NodeState | None = None,
     ) -> NodeState:
         """As `addressed`, on this host."""
-        asked, default = (request.listen_addr, request.advertise_addr), self._config.swarm_default_advertise_addr
-        return addressed(*asked, default, interface_addresses(), path=path, remotes=remotes, kept=kept)
+        requested, default = (request.listen_addr, request.advertise_addr), self._config.swarm_default_advertise_addr
+        return addressed(*requested, default, interface_addresses(), path=path, remotes=remotes, kept=kept)
 
     async def _enter(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
         self._wipe()
@@ -365,7 +365,7 @@ class Membership:
 
     def _wipe(self, *, keep_logs: bool = True) -> None:
         files.remove(self._directory, logarchive.move_out if keep_logs else None)
-        self._vault.remove()
+        self._sealer.remove()
 
 
 def _availability(given: str) -> str:

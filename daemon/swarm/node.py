@@ -25,7 +25,7 @@ from base import diskerrors
 from base.clock import Clock
 from base.supervise import TaskOwner, cancel_and_wait
 from ca import client
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from ca.identity import Identity, IdentityStore, blocks
 from ca.renewer import Renewer
 from ca.tls import channel
@@ -36,13 +36,13 @@ from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
-from manager.cluster.bootstrap import Founding
-from manager.events import Tell, tell_changes, tell_leaders, tell_reachability
+from manager.cluster.bootstrap import Bootstrap
+from manager.events import Emit, emit_changes, emit_leader_changes, emit_reachability
 from manager.manager import Manager, ManagerConfig
 from manager.recovery import fault_of_log, lay_log_aside, retire_log
 from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
-from worker.agent.hoststats import HostUse
+from worker.agent.hoststats import HostStats
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ log = logging.getLogger(__name__)
 PROMOTION_RETRY_S = 3.0
 DISK_RETRY_S = 2.0
 CLONE_CHECK_S = 1.0
-ROOM_BYTES = 16 << 20
+FREE_BYTES = 16 << 20
 """Free room without which no manager starts: it would take part in elections, and end at its first write."""
 START_S = 60.0
 """The limit for a manager's start, until the manager knows the swarm."""
@@ -83,8 +83,8 @@ class SwarmMember:
         engine: TaskEngine,
         description: Callable[[], NodeDescription],
         clock: Clock,
-        tell: Tell,
-        vault: Vault,
+        emit: Emit,
+        sealer: KeySealer,
         spare: Path,
     ) -> None:
         """`spare`: a directory on another disk, for what a full disk refuses."""
@@ -94,10 +94,10 @@ class SwarmMember:
         """The reason for the manager's end."""
         self._directory = directory
         self._clock = clock
-        self._tell = tell
-        self._vault = vault
-        self._identities = IdentityStore(directory / "certificates", vault)
-        self._autolock = Autolock(vault, lambda: self._identities.save(self.identity), directory)
+        self._emit = emit
+        self._sealer = sealer
+        self._identities = IdentityStore(directory / "certificates", sealer)
+        self._autolock = Autolock(sealer, lambda: self._identities.save(self.identity), directory)
         self._owner = TaskOwner("swarm-member")
         self._role_lock = asyncio.Lock()
         self.manager: Manager | None = None
@@ -123,13 +123,13 @@ class SwarmMember:
             clock=clock,
             rng=rng,
             heard=self._heard,
-            use=HostUse(directory),
+            usage=HostStats(directory),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
         )
         self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)
 
-    async def start(self, founding: Founding | None = None, *, again: bool = False) -> None:
+    async def start(self, founding: Bootstrap | None = None, *, again: bool = False) -> None:
         """Run in the role of the certificate. Raises the reason when the manager does not start; nothing runs then.
 
         Args:
@@ -181,30 +181,30 @@ class SwarmMember:
         other = self._original or self.agent.identity_holder
         if other:
             return CLONED.format(other)
-        return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.trouble)
+        return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.problem)
 
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
         this node is a worker."""
-        trouble = await asyncio.to_thread(diskerrors.refuses, self._directory, ROOM_BYTES)
-        if trouble:
-            self._without_disk(trouble)
-        return bool(trouble)
+        problem = await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES)
+        if problem:
+            self._without_disk(problem)
+        return bool(problem)
 
-    def _without_disk(self, trouble: str) -> None:
-        self.error = f"the manager waits for its disk: {trouble}"
+    def _without_disk(self, problem: str) -> None:
+        self.error = f"the manager waits for its disk: {problem}"
         log.error(self.error)
         self._owner.spawn(self._await_disk(), name="disk")
 
     async def _await_disk(self) -> None:
-        while await asyncio.to_thread(diskerrors.refuses, self._directory, ROOM_BYTES):
+        while await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES):
             await asyncio.sleep(DISK_RETRY_S)
         if fault := await self._fault_of_log():
             self._do_without_log(fault)
         self._keep_trying()
 
     async def _fault_of_log(self) -> str:
-        return await asyncio.to_thread(fault_of_log, self._directory, self._clock, self._vault)
+        return await asyncio.to_thread(fault_of_log, self._directory, self._clock, self._sealer)
 
     def _do_without_log(self, fault: str) -> None:
         """Go on without a manager. A member of Raft without a memory of past votes and acknowledgements is a danger to
@@ -235,12 +235,12 @@ class SwarmMember:
             async with asyncio.timeout(READY_S if limit_s is None else limit_s):
                 await self._settled.wait()
         if not self.ready:
-            raise Unavailable(f"{NOT_READY} {self.trouble}".strip())
+            raise Unavailable(f"{NOT_READY} {self.problem}".strip())
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """The present fault; empty without a fault."""
-        return self.fault or (f"Last error: {self.agent.trouble}" if self.agent.trouble else "")
+        return self.fault or (f"Last error: {self.agent.problem}" if self.agent.problem else "")
 
     async def stop(self) -> None:
         """End agent and manager; containers run on."""
@@ -281,10 +281,10 @@ class SwarmMember:
     def _follow_roots(self, roots_pem: bytes) -> None:
         """During a change of roots (ca/rotation.py), trust the new root as soon as the node has a certificate from the
         new root. Forget the old root after the managers."""
-        told, known = blocks(roots_pem), blocks(self.identity.root_pem)
-        if told - known:
+        reported, known = blocks(roots_pem), blocks(self.identity.root_pem)
+        if reported - known:
             self._renewer.renew_now()
-        elif told and told < known:
+        elif reported and reported < known:
             self.identity = self._renewer.identity = replace(self.identity, root_pem=roots_pem)
             self._identities.save_roots(roots_pem)
             if self.manager is not None:
@@ -327,7 +327,7 @@ class SwarmMember:
                 if action is Action.START:
                     await self._start_manager(None)
                 elif action is Action.LAY_LOG_ASIDE:
-                    await asyncio.to_thread(lay_log_aside, self._directory, self._clock, self._vault)
+                    await asyncio.to_thread(lay_log_aside, self._directory, self._clock, self._sealer)
                     self._log = RaftLog.ASIDE
                 else:
                     await self._stop_manager()
@@ -364,7 +364,7 @@ class SwarmMember:
 
     # --- the manager --------------------------------------------------------------------------------------------
 
-    async def _start_manager(self, founding: Founding | None) -> None:
+    async def _start_manager(self, founding: Bootstrap | None) -> None:
         if self._original:
             raise Unavailable(CLONED.format(self._original))
         config = ManagerConfig(self._directory, self.state.listen_addr, self.state.advertise_addr)
@@ -374,7 +374,7 @@ class SwarmMember:
             self._clock,
             founding=founding,
             join_addrs=tuple(self.state.remote_managers),
-            vault=self._vault,
+            sealer=self._sealer,
         )
         ready = asyncio.Event()
         task = self._owner.spawn(self._run_manager(manager, ready), name="manager")
@@ -397,7 +397,7 @@ class SwarmMember:
         """Run the manager, and return the error at the end. The agent and this node's tasks outlive a manager that
         breaks."""
         failure: ShoalError | None = None
-        telling = self._owner.spawn(self._tell_changes(manager, ready), name="events")
+        reporting = self._owner.spawn(self._emit_changes(manager, ready), name="events")
         locking = self._owner.spawn(self._autolock.follow(manager, ready), name="lock")
         try:
             await manager.run(ready)
@@ -411,26 +411,26 @@ class SwarmMember:
             self.error, failure = error.message, error
         except Exception as error:
             if diskerrors.fails(error):
-                self._without_disk(diskerrors.told(error))
+                self._without_disk(diskerrors.describe(error))
             else:
                 log.critical("the manager broke", exc_info=error)
                 self.error = f"the manager stopped: {error}"
         finally:
             if self.manager is manager:
                 self.manager = None
-            await cancel_and_wait(telling)
+            await cancel_and_wait(reporting)
             await cancel_and_wait(locking)
         self._rejoin_if_wanted()
         return failure
 
-    async def _tell_changes(self, manager: Manager, ready: asyncio.Event) -> None:
+    async def _emit_changes(self, manager: Manager, ready: asyncio.Event) -> None:
         await ready.wait()  # the changes that a manager reads again from the log are no news
         async with asyncio.TaskGroup() as group:
-            group.create_task(tell_changes(manager.store, self._tell), name="events/changes")
+            group.create_task(emit_changes(manager.store, self._emit), name="events/changes")
             leaderships = manager.raft.watch_leadership()
-            group.create_task(tell_leaders(leaderships, manager.store, self._tell), name="events/leaders")
-            silences = manager.lookout.watch()
-            group.create_task(tell_reachability(silences, manager.store, self._tell), name="events/reachability")
+            group.create_task(emit_leader_changes(leaderships, manager.store, self._emit), name="events/leaders")
+            silences = manager.node_health.watch()
+            group.create_task(emit_reachability(silences, manager.store, self._emit), name="events/reachability")
 
     async def _stop_manager(self) -> None:
         """For good: the log is set aside."""

@@ -10,21 +10,21 @@ from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError, Unauthorized
 from base.clock import Clock
-from ca.autolock import Vault
+from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, Identity, IdentityStore
 from daemon.swarm.addresses import address_towards, addressed, interface_addresses, readdressed
-from daemon.swarm.state import NodeState, mend_state, read_state, settle, write_state
+from daemon.swarm.state import NodeState, read_state, repair_state, settle, write_state
 from manager.recovery import addresses
 from worker.agent.storage import known_managers
 
 log = logging.getLogger(__name__)
 
 
-def completed(directory: Path, vault: Vault) -> bool:
+def completed(directory: Path, sealer: KeySealer) -> bool:
     """Whether a membership with the mark of a half-made membership was complete at the daemon's end. Removes the mark
     from a complete membership."""
     try:
-        whole = read_state(directory) is not None and _load(directory, vault) is not None
+        whole = read_state(directory) is not None and _load(directory, sealer) is not None
     except Unauthorized:
         whole = True
     except (ShoalError, ValueError):
@@ -34,18 +34,18 @@ def completed(directory: Path, vault: Vault) -> bool:
     return whole
 
 
-async def found_again(directory: Path, vault: Vault, clock: Clock, default: str) -> tuple[NodeState, Identity]:
+async def found_again(directory: Path, sealer: KeySealer, clock: Clock, default: str) -> tuple[NodeState, Identity]:
     """The membership's addresses, as of now, and the identity. `default` is the daemon's setting for the address.
 
     Raises Unauthorized while the files are locked, ShoalError or ValueError with the name of a missing file.
     """
-    identity = _load(directory, vault)
+    identity = _load(directory, sealer)
     if identity is None:
         raise Internal(f"{directory / 'certificates' / CERTIFICATE} is missing")
-    mend_state(directory)
+    repair_state(directory)
     state = read_state(directory)
     if state is None:
-        state = await _addresses_again(directory, vault, clock, identity, default)
+        state = await _addresses_again(directory, sealer, clock, identity, default)
         log.warning("state.json is made anew addr=%s managers=%s", state.advertise_addr, state.remote_managers)
         write_state(directory, state)
     now = readdressed(state, default, interface_addresses())
@@ -57,16 +57,18 @@ async def found_again(directory: Path, vault: Vault, clock: Clock, default: str)
     return now, identity
 
 
-def _load(directory: Path, vault: Vault) -> Identity | None:
-    return IdentityStore(directory / "certificates", vault).load()
+def _load(directory: Path, sealer: KeySealer) -> Identity | None:
+    return IdentityStore(directory / "certificates", sealer).load()
 
 
-async def _addresses_again(directory: Path, vault: Vault, clock: Clock, identity: Identity, default: str) -> NodeState:
+async def _addresses_again(
+    directory: Path, sealer: KeySealer, clock: Clock, identity: Identity, default: str
+) -> NodeState:
     """The content of `state.json`, from elsewhere: a manager's Raft log has the addresses of the node and of the
     managers, the records of tasks have the managers'."""
     own, others = "", await known_managers(directory)
     if identity.role == "manager":
-        own, members = await asyncio.to_thread(addresses, directory, clock, vault)
+        own, members = await asyncio.to_thread(addresses, directory, clock, sealer)
         others = members or others
     listen = f"0.0.0.0:{own.rpartition(':')[2]}" if own else ""
     own = own or next(filter(None, map(address_towards, others)), "")

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from base.atomicfile import sync_directory, write_durably
-from base.mirroredfile import Twice, set_aside
+from base.mirroredfile import MirroredFile, set_aside
 
 log = logging.getLogger(__name__)
 
@@ -33,8 +33,8 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
     advertise_addr: str
     remote_managers: list[str] = []
     """Where to ask first after a restart, or for promotion."""
-    listen_asked: str = ""
-    advertise_asked: str = ""
+    requested_listen: str = msgspec.field(name="listen_asked", default="")
+    requested_advertise: str = msgspec.field(name="advertise_asked", default="")
     """As the user wrote them: an interface's name, and nothing, are looked up anew at each start."""
     advertise_local: bool = False
     """The advertised address was this host's own, not one that others translate."""
@@ -47,8 +47,8 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
     still answers there has not moved: this host is its clone."""
 
 
-def _kept(directory: Path) -> Twice:
-    return Twice(directory / STATE_FILE, directory / f"{STATE_FILE}.copy")
+def _kept(directory: Path) -> MirroredFile:
+    return MirroredFile(directory / STATE_FILE, directory / f"{STATE_FILE}.copy")
 
 
 def write_state(directory: Path, state: NodeState) -> None:
@@ -61,11 +61,11 @@ def read_state(directory: Path) -> NodeState | None:
     return next((state for _, state in _readable(directory)), None)
 
 
-def mend_state(directory: Path) -> None:
+def repair_state(directory: Path) -> None:
     """Have both copies be the one that can be read, or neither be there: what can't be read is set aside."""
     kept = _kept(directory)
     for content, _ in _readable(directory):
-        kept.mend(content, STATE_MODE)
+        kept.repair(content, STATE_MODE)
         return
     for path in kept:
         if path.exists():

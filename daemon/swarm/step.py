@@ -20,16 +20,16 @@ NOT_IN_SWARM = "This node is not part of a swarm"
 class Phase(enum.Enum):
     """Of a node's membership."""
 
-    OUTSIDE = "outside"
-    ENTERING = "entering"
+    INACTIVE = "outside"
+    JOINING = "entering"
     """`init` or `join` is under way. A failure or a crash leaves nothing."""
     ENTERED = "entered"
     """`init` or `join` has succeeded since the daemon's start. Users see a pending node until the managers answer."""
-    RETURNING = "returning"
+    RESTARTING = "returning"
     """The files are whole, and the member starts again."""
     ACTIVE = "active"
     """Back after a restart, or after a new beginning with `--force-new-cluster`."""
-    STRANDED = "stranded"
+    ERROR = "stranded"
     """The files are whole, but the member did not start again."""
     LOCKED = "locked"
     """The files wait for `docker swarm unlock`."""
@@ -49,35 +49,35 @@ class Event(enum.Enum):
     STARTED = "started"
     FAILED = "failed"
     """The member did not start."""
-    BEGUN_ANEW = "begun anew"
+    FORCED_NEW_CLUSTER = "begun anew"
     """The node is the only manager now, by `--force-new-cluster`."""
     LEAVE = "leave"
 
 
-_OF_A_MEMBER = {Event.BEGUN_ANEW: Phase.ACTIVE, Event.RETURN: Phase.RETURNING, Event.LEAVE: Phase.OUTSIDE}
+_OF_A_MEMBER = {Event.FORCED_NEW_CLUSTER: Phase.ACTIVE, Event.RETURN: Phase.RESTARTING, Event.LEAVE: Phase.INACTIVE}
 _NEXT: Mapping[Phase, Mapping[Event, Phase]] = {
-    Phase.OUTSIDE: {
-        Event.ENTER: Phase.ENTERING,
-        Event.RETURN: Phase.RETURNING,
+    Phase.INACTIVE: {
+        Event.ENTER: Phase.JOINING,
+        Event.RETURN: Phase.RESTARTING,
         Event.FILES_LOCKED: Phase.LOCKED,
         Event.FILES_LOST: Phase.LOST,
     },
-    Phase.ENTERING: {Event.STARTED: Phase.ENTERED, Event.FAILED: Phase.OUTSIDE},
+    Phase.JOINING: {Event.STARTED: Phase.ENTERED, Event.FAILED: Phase.INACTIVE},
     Phase.ENTERED: _OF_A_MEMBER,
-    Phase.RETURNING: {Event.STARTED: Phase.ACTIVE, Event.FAILED: Phase.STRANDED, **_OF_A_MEMBER},
+    Phase.RESTARTING: {Event.STARTED: Phase.ACTIVE, Event.FAILED: Phase.ERROR, **_OF_A_MEMBER},
     Phase.ACTIVE: _OF_A_MEMBER,
-    Phase.STRANDED: _OF_A_MEMBER,
-    Phase.LOCKED: {Event.RETURN: Phase.RETURNING, Event.FILES_LOST: Phase.LOST, Event.LEAVE: Phase.OUTSIDE},
-    Phase.LOST: {Event.LEAVE: Phase.OUTSIDE},
+    Phase.ERROR: _OF_A_MEMBER,
+    Phase.LOCKED: {Event.RETURN: Phase.RESTARTING, Event.FILES_LOST: Phase.LOST, Event.LEAVE: Phase.INACTIVE},
+    Phase.LOST: {Event.LEAVE: Phase.INACTIVE},
 }
 _REFUSALS = {Event.ENTER: ALREADY_IN_SWARM, Event.LEAVE: NOT_IN_SWARM}
 _SHOWN = {
-    Phase.OUTSIDE: "inactive",
-    Phase.ENTERING: "pending",
+    Phase.INACTIVE: "inactive",
+    Phase.JOINING: "pending",
     Phase.ENTERED: "active",
-    Phase.RETURNING: "pending",
+    Phase.RESTARTING: "pending",
     Phase.ACTIVE: "active",
-    Phase.STRANDED: "error",
+    Phase.ERROR: "error",
     Phase.LOCKED: "locked",
     Phase.LOST: "error",
 }

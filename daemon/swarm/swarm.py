@@ -21,7 +21,7 @@ from daemon.swarm.state import is_member
 
 if TYPE_CHECKING:
     from daemon.swarm.membership import Membership
-    from manager.events import Tell
+    from manager.events import Emit
     from manager.manager import Manager
     from worker.agent.clockskew import ClockSeen
     from worker.exec.controller import TaskEngine
@@ -37,10 +37,10 @@ class Swarm:
         remove_tasks: Callable[[], Awaitable[None]],
         description: Callable[[], NodeDescription],
         clock: Clock,
-        tell: Tell,
+        emit: Emit,
     ) -> None:
         """As `daemon.membership.Membership`."""
-        self._parts = (config, engine, remove_tasks, description, clock, tell)
+        self._parts = (config, engine, remove_tasks, description, clock, emit)
         self._directory = config.data_root / "swarm"
         self._membership: Membership | None = None
         self._loading = asyncio.Lock()
@@ -66,10 +66,10 @@ class Swarm:
                 self._membership = Membership(*self._parts)
         return self._membership
 
-    def describe_anew(self) -> None:
+    def refresh_description(self) -> None:
         """Have the managers hear how this node describes itself now."""
         if self._membership is not None:
-            self._membership.describe_anew()
+            self._membership.refresh_description()
 
     # --- for containers on the swarm's networks: satisfies `worker.engine.networks.guests.Managers` ---------------
 

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from api.errors import Forbidden
 from api.server.app import App
-from api.server.authorization import Gate
+from api.server.authorization import AuthzMiddleware
 from api.server.http import Handler, Route
 from api.server.routers import container
 from api.server.routers import exec as exec_router
@@ -30,12 +30,12 @@ OPEN = frozenset(
 )
 
 
-class Visitors:
+class TunnelApi:
     """All of one engine."""
 
-    def __init__(self, engine: Engine, gate: Gate | None) -> None:
-        """`gate`: this host's own, which decides on visitors, too."""
-        self._gate = gate
+    def __init__(self, engine: Engine, authz: AuthzMiddleware | None) -> None:
+        """`authz`: this host's own, which decides on visitors, too."""
+        self._authz = authz
         self._execs = engine.containers.execs
         routes = [*container.routes(engine.containers), *exec_router.routes(self._execs)]
         self._routes = [route for route in routes if (route.method, route.path) in OPEN]
@@ -48,7 +48,7 @@ class Visitors:
             [Route(route.method, route.path, self._guarded(route.handler, container_id)) for route in self._routes],
             server_name="Shoal",
         )
-        app.gate = self._gate
+        app.authz = self._authz
         self._apps.add(app)
         ours, theirs = socket.socketpair()
         await asyncio.get_running_loop().connect_accepted_socket(app.protocol_factory(), theirs)
@@ -60,8 +60,8 @@ class Visitors:
 
     def _guarded(self, handler: Handler, container_id: str) -> Handler:
         async def guarded(request: web.Request) -> web.StreamResponse:
-            asked = request.match_info.get("name") or self._execs.inspect(request.match_info["id"]).container_id
-            if asked != container_id:
+            requested = request.match_info.get("name") or self._execs.inspect(request.match_info["id"]).container_id
+            if requested != container_id:
                 raise Forbidden("this connection is for another container")
             return await handler(request)
 

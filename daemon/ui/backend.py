@@ -21,8 +21,8 @@ import msgspec
 from api.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable
 from api.server.errormap import status_of
 from api.wire import versions
-from base.ipc.channel import Line
-from base.ipc.socketpairs import Answering
+from base.ipc.channel import Channel
+from base.ipc.socketpairs import PairServer
 from base.supervise import alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
@@ -31,7 +31,7 @@ from daemon.ui.feed import feed
 from daemon.ui.sessions import Session, Sessions
 from daemon.ui.stacks import StackFile, Stacks
 from daemon.ui.terminal import shell
-from daemon.ui.wire import Asked, Head
+from daemon.ui.wire import ApiRequest, Head
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_-]*")
 QUERY = re.compile("[!-~]*")
 
 
-class Desk:
+class UiBackend:
     """Of one page."""
 
     def __init__(self, path: str, *, read_only: bool, cli_user: int | None = None) -> None:
@@ -57,7 +57,7 @@ class Desk:
         self._api = DaemonApi(path)
         self._stacks = Stacks(path, self._api, cli_user)
         self._read_only = read_only
-        self.answering = Answering("page", self._serve, CONNECTIONS_MAX)
+        self.answering = PairServer("page", self._serve, CONNECTIONS_MAX)
 
     async def dial(self) -> socket.socket:
         """A connection for a server in the same process."""
@@ -73,12 +73,12 @@ class Desk:
         await self._api.close()
 
     async def _serve(self, connection: socket.socket) -> None:
-        line = await Line.over(connection)
+        line = await Channel.over(connection)
         try:
             async with asyncio.timeout(ASK_S):
-                asked = await line.receive(Asked)
+                request = await line.receive(ApiRequest)
             try:
-                await self._answer(asked, line)
+                await self._respond(request, line)
             except ShoalError as error:
                 await line.send(Head(status=status_of(error, versions.NEWEST), error=error.message))
         except (ConnectionError, TimeoutError) as error:
@@ -86,31 +86,31 @@ class Desk:
         finally:
             line.close()
 
-    async def _answer(self, asked: Asked, line: Line) -> None:
+    async def _respond(self, request: ApiRequest, line: Channel) -> None:
         """Raises ShoalError if the answer has not begun, ConnectionError."""
-        what = asked.what
+        what = request.what
         if isinstance(what, wire.Key):
-            secret = self.sessions.open(what.key, asked.host)
-            log.info("page opened %s", _who(asked, self._find(secret, asked.host)))
+            secret = self.sessions.open(what.key, request.host)
+            log.info("page opened %s", _who(request, self._find(secret, request.host)))
             await _reply(line, secret.encode())
             return
-        session = self._find(asked.secret, asked.host)
+        session = self._find(request.secret, request.host)
         if isinstance(what, wire.Call) and not _is_allowed(what):
             raise Forbidden(f"the page does not use {what.method} /{what.path}")
         if self._read_only and _changes(what):
             raise Forbidden("this page is read-only")
-        if isinstance(what, wire.About):
+        if isinstance(what, wire.SessionInfo):
             await _reply(line, msgspec.json.encode({"ReadOnly": self._read_only}))
         elif isinstance(what, wire.Feed):
             await _while_wanted(line, self._feed(line))
         elif isinstance(what, wire.Call) and _changes(what):
-            await self._change(what, _who(asked, session), line)
+            await self._change(what, _who(request, session), line)
         elif isinstance(what, wire.Call):
             await _while_wanted(line, self._read(what, line))
         elif isinstance(what, wire.Terminal):
             if not is_allowed("GET", f"{what.place}/logs"):
                 raise NotFound(f"no such place: {what.place}")
-            log.info("page terminal %s in=%s", _who(asked, session), what.place)
+            log.info("page terminal %s in=%s", _who(request, session), what.place)
             await self._shell(what, line)
         elif STACK.fullmatch(what.name) is None:  # it becomes a word of a command
             raise NotFound("page not found")
@@ -119,14 +119,14 @@ class Desk:
         elif what.verb == "plan":
             await _while_wanted(line, self._plan(what, line))
         else:
-            log.info("page stack %s %s=%s", _who(asked, session), what.verb, what.name)
+            log.info("page stack %s %s=%s", _who(request, session), what.verb, what.name)
             if what.verb == "remove":
                 await self._stacks.remove(what.name)
             else:
                 await self._stacks.deploy(what.name, StackFile(file=what.file))
             await _reply(line, b"", status=204)
 
-    async def _plan(self, what: wire.ChangeStack, line: Line) -> None:
+    async def _plan(self, what: wire.ChangeStack, line: Channel) -> None:
         await _reply(line, msgspec.json.encode(await self._stacks.plan(what.name, StackFile(file=what.file))))
 
     def _find(self, secret: str, host: str) -> Session:
@@ -136,26 +136,26 @@ class Desk:
             raise Unauthorized(NO_SESSION)
         return session
 
-    async def _feed(self, line: Line) -> None:
+    async def _feed(self, line: Channel) -> None:
         await line.send(Head(kind="application/x-ndjson"))
         try:
             await feed(self._api, line.send)
         except* ConnectionError:
             pass  # the browser is gone
 
-    async def _read(self, call: wire.Call, line: Line) -> None:
-        async with self._api.request(call.method, call.path, query=call.query) as answer:
-            await line.send(Head(status=answer.status, kind=answer.content_type))
-            await _copy(answer, line)
+    async def _read(self, call: wire.Call, line: Channel) -> None:
+        async with self._api.request(call.method, call.path, query=call.query) as response:
+            await line.send(Head(status=response.status, kind=response.content_type))
+            await _copy(response, line)
 
-    async def _change(self, call: wire.Call, who: str, line: Line) -> None:
+    async def _change(self, call: wire.Call, who: str, line: Channel) -> None:
         """Carried to its end, also when the browser leaves."""
-        async with self._api.request(call.method, call.path, query=call.query, body=call.body) as answer:
-            log.info("page change %s method=%s path=/%s status=%d", who, call.method, call.path, answer.status)
-            await line.send(Head(status=answer.status, kind=answer.content_type))
-            await _copy(answer, line)
+        async with self._api.request(call.method, call.path, query=call.query, body=call.body) as response:
+            log.info("page change %s method=%s path=/%s status=%d", who, call.method, call.path, response.status)
+            await line.send(Head(status=response.status, kind=response.content_type))
+            await _copy(response, line)
 
-    async def _shell(self, terminal: wire.Terminal, line: Line) -> None:
+    async def _shell(self, terminal: wire.Terminal, line: Channel) -> None:
         await line.send(Head())
         try:
             await shell(self._api, terminal.place, line, terminal.size)
@@ -164,24 +164,24 @@ class Desk:
         await line.send(b"")
 
 
-async def _reply(line: Line, body: bytes, status: int = 200) -> None:
+async def _reply(line: Channel, body: bytes, status: int = 200) -> None:
     await line.send(Head(status=status))
     if body:
         await line.send(body)
     await line.send(b"")
 
 
-async def _copy(answer: aiohttp.ClientResponse, line: Line) -> None:
+async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
     """A daemon that ends meanwhile leaves the body without its end."""
     try:
-        async for piece in pieces(answer):
+        async for piece in pieces(response):
             await line.send(piece)
     except Unavailable as error:
         raise ConnectionResetError(error.message) from None
     await line.send(b"")
 
 
-async def _while_wanted(line: Line, work: Coroutine[Any, Any, None]) -> None:
+async def _while_wanted(line: Channel, work: Coroutine[Any, Any, None]) -> None:
     """Work until the page's server hangs up, because the browser has left."""
     async with alongside(work) as doing, alongside(line.ended()) as left:
         await asyncio.wait([doing, left], return_when=asyncio.FIRST_COMPLETED)
@@ -200,6 +200,6 @@ def _is_allowed(call: wire.Call) -> bool:
     return is_allowed(method, call.path) and QUERY.fullmatch(call.query) is not None
 
 
-def _who(asked: Asked, session: Session) -> str:
+def _who(request: ApiRequest, session: Session) -> str:
     """For the log. The user's name is quoted: a client chose the name, and could write more fields with it."""
-    return f"user={shlex.quote(session.user)} session={session.name} from={shlex.quote(asked.peer)}"
+    return f"user={shlex.quote(session.user)} session={session.name} from={shlex.quote(request.peer)}"

@@ -18,10 +18,10 @@ HEAD_BYTES_MAX = 16 * 1024
 VERSION = "v1.44"
 
 
-async def pieces(answer: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+async def pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     """Yield the parts of a response's body as they arrive. Raises Unavailable when the connection breaks."""
     try:
-        async for piece in answer.content.iter_any():
+        async for piece in response.content.iter_any():
             yield piece
     except (aiohttp.ClientError, OSError) as error:
         raise Unavailable(f"the daemon has ended: {error}") from None
@@ -49,17 +49,17 @@ class DaemonApi:
         headers = {"Content-Type": "application/json"} if body else {}
         try:
             # The browser has encoded the query already.
-            answer = await self._client.request(method, URL(url, encoded=True), data=body or None, headers=headers)
+            response = await self._client.request(method, URL(url, encoded=True), data=body or None, headers=headers)
         except aiohttp.ClientConnectionError as error:
             raise Unavailable(f"the daemon does not answer: {error}") from None
-        async with answer:
-            yield answer
+        async with response:
+            yield response
 
     async def ask(self, path: str, value: Any) -> Any:
         """POST a JSON value and return the JSON answer. Raises Upstream with the daemon's message for an error."""
-        async with self.request("POST", path, body=msgspec.json.encode(value)) as answer:
-            data = await answer.read()
-            if answer.status >= 400:
+        async with self.request("POST", path, body=msgspec.json.encode(value)) as response:
+            data = await response.read()
+            if response.status >= 400:
                 raise Upstream(str(msgspec.json.decode(data)["message"]))
             return msgspec.json.decode(data) if data.strip() else None
 
@@ -73,9 +73,9 @@ class DaemonApi:
                 f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
             )
             writer.write(head.encode() + body)
-            answer = await reader.readuntil(b"\r\n\r\n")
-            if not re.match(rb"HTTP/1\.1 101 ", answer):
-                raise Upstream(answer.partition(b"\r\n")[0].decode(errors="replace"))
+            response = await reader.readuntil(b"\r\n\r\n")
+            if not re.match(rb"HTTP/1\.1 101 ", response):
+                raise Upstream(response.partition(b"\r\n")[0].decode(errors="replace"))
         except BaseException:
             writer.close()
             raise

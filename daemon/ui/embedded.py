@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from api.errors import NotFound
 from api.server import tls
 from api.server.app import App
-from api.server.routers.ui import PageKey
+from api.server.routers.ui import UiKey
 from base import pem
 from base.unprivileged import Unprivileged, User
 from daemon.config.settings import Config
@@ -24,20 +24,20 @@ from daemon.listeners import listen_privately, open_sockets
 from daemon.swarm.addresses import interface_addresses
 
 if TYPE_CHECKING:
-    from daemon.ui.backend import Desk
+    from daemon.ui.backend import UiBackend
 
 log = logging.getLogger(__name__)
 SOCKET = "ui.sock"
 
 
-class OwnPage:
-    """Satisfies `api.server.routers.ui.PageBackend`."""
+class EmbeddedUi:
+    """Satisfies `api.server.routers.ui.UiKeyBackend`."""
 
     def __init__(self, config: Config, names: Iterable[str]) -> None:
         """`names`: host names of this machine."""
         self._config = config
         self._names = names
-        self._desk: Desk | None = None
+        self._backend: UiBackend | None = None
         self._certified: list[str] = []
         """Names that the page's certificate is valid for."""
 
@@ -47,7 +47,7 @@ class OwnPage:
         if not self._config.ui:
             return
         from daemon.ui.address import LOOPBACK, certified  # late: most daemons do without
-        from daemon.ui.backend import Desk
+        from daemon.ui.backend import UiBackend
 
         config = self._config
         path = config.exec_root / SOCKET
@@ -63,19 +63,19 @@ class OwnPage:
             options = {"certificate": str(config.tlscert), "key": str(config.tlskey), "authorities": str(clients or "")}
         elif address not in LOOPBACK:
             log.warning("the page is served without TLS: who listens can take a session over address=%s", address)
-        desk = Desk(str(path), read_only=config.ui_read_only, cli_user=User.STACKS)
-        stack.push_async_callback(desk.close)
-        server = Unprivileged(User.PAGE, "daemon.ui.main", config.exec_root, desk.answering.listen)
+        backend = UiBackend(str(path), read_only=config.ui_read_only, cli_user=User.STACKS)
+        stack.push_async_callback(backend.close)
+        server = Unprivileged(User.PAGE, "daemon.ui.main", config.exec_root, backend.answering.listen)
         stack.push_async_callback(server.close)
         names = [*self._names, address, *self._certified]
         server.start(await open_sockets(address, port), {"names": names, **options})
-        self._desk = desk
+        self._backend = backend
         log.info("page address=%s", self._address())
 
-    def new_key(self, user: str) -> PageKey:
-        if self._desk is None:
+    def new_key(self, user: str) -> UiKey:
+        if self._backend is None:
             raise NotFound("this daemon serves no page: start it with --ui ADDRESS:PORT, or use `shoald open`")
-        return PageKey(address=self._address(), key=self._desk.sessions.new_key(user))
+        return UiKey(address=self._address(), key=self._backend.sessions.new_key(user))
 
     def _address(self) -> str:
         from daemon.ui.address import found_at

@@ -41,27 +41,27 @@ async def feed(api: DaemonApi, send: Send) -> None:
             await send(data)
 
     async with asyncio.TaskGroup() as group:
-        group.create_task(_picture(api, send_whole))
+        group.create_task(_overview(api, send_whole))
         group.create_task(_events(api, send_whole))
 
 
-async def _picture(api: DaemonApi, send: Send) -> None:
+async def _overview(api: DaemonApi, send: Send) -> None:
     """Send the swarm's picture, again and again: the daemon may restart, and the host may join or leave a swarm."""
-    told = b""
+    reported = b""
     while True:
         try:
-            async with api.request("GET", "swarm/picture") as answer:
-                if answer.status == 200:
-                    told = b""
-                    async for lines in _whole_lines(pieces(answer)):
+            async with api.request("GET", "swarm/picture") as response:
+                if response.status == 200:
+                    reported = b""
+                    async for lines in _whole_lines(pieces(response)):
                         await send(lines)
                     continue
-                state = _line("Alone", msgspec.json.decode(await answer.read())["message"])
+                state = _line("Alone", msgspec.json.decode(await response.read())["message"])
         except Unavailable as error:
             state = _line("Lost", error.message)
-        if state != told:
+        if state != reported:
             await send(state)
-            told = state
+            reported = state
         await asyncio.sleep(AGAIN_S)
 
 
@@ -69,8 +69,8 @@ async def _events(api: DaemonApi, send: Send) -> None:
     query = "filters=" + urllib.parse.quote(msgspec.json.encode(EVENTS).decode())
     while True:
         try:
-            async with api.request("GET", "events", query=query) as answer:
-                async for lines in _whole_lines(pieces(answer)):
+            async with api.request("GET", "events", query=query) as response:
+                async for lines in _whole_lines(pieces(response)):
                     await send(b"".join(b'{"Event":%b}\n' % line for line in lines.splitlines()))
         except Unavailable:
             pass  # `_picture` reports the lost connection

@@ -13,7 +13,7 @@ import msgspec
 from api.server import tls
 from api.server.process import serve
 from base.ipc.socketpairs import dial
-from daemon.ui.server import Page, read_files
+from daemon.ui.server import UiServer, read_files
 
 
 class Options(msgspec.Struct):
@@ -37,7 +37,7 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
         security = tls.context(Path(options.certificate), Path(options.key), authorities)
 
     async def run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
-        page = Page(partial(dial, daemon), files, names=options.names, secure=security is not None)
+        page = UiServer(partial(dial, daemon), files, names=options.names, secure=security is not None)
         await serve(page.app, daemon, listening, security)
 
     return run

@@ -23,10 +23,10 @@ from api.server.app import App
 from api.server.http import Route, read_body, read_json
 from api.server.requestkeys import HEADERS, STREAMING
 from api.types.base import Api
-from base.ipc.channel import Line
+from base.ipc.channel import Channel
 from base.supervise import alongside
 from daemon.ui import wire
-from daemon.ui.wire import Asked, Head
+from daemon.ui.wire import ApiRequest, Head
 
 HEADER = "X-Shoal-Page"
 """The page's script sends this header. Scripts of another origin would need permission (CORS), which is never given."""
@@ -41,7 +41,7 @@ SAFE = {
 }
 
 
-class Opening(Api):
+class SessionRequest(Api):
     """`POST /session`."""
 
     key: str = ""
@@ -68,7 +68,7 @@ def read_files() -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in FILES.iterdir() if path.suffix in TYPES}
 
 
-class Page:
+class UiServer:
     """The page on one address."""
 
     def __init__(
@@ -118,8 +118,8 @@ class Page:
     async def _open(self, request: web.Request) -> web.StreamResponse:
         """A key becomes a session."""
         _check_header(request)
-        key = (await read_json(request, Opening)).key
-        async with self._asked(request, wire.Key(key)) as (head, line):
+        key = (await read_json(request, SessionRequest)).key
+        async with self._forward(request, wire.Key(key)) as (head, line):
             if head.error:
                 return _refused(head)
             secret = (await line.receive(bytes)).decode()
@@ -130,27 +130,27 @@ class Page:
         return response
 
     async def _session(self, request: web.Request) -> web.StreamResponse:
-        return await self._answer(request, wire.About())
+        return await self._response(request, wire.SessionInfo())
 
     async def _feed(self, request: web.Request) -> web.StreamResponse:
-        return await self._answer(request, wire.Feed())
+        return await self._response(request, wire.Feed())
 
     async def _call(self, request: web.Request) -> web.StreamResponse:
         """A request to the daemon's API."""
         _check_header(request)
         body = await read_body(request) if request.method not in ("GET", "HEAD") else b""
         path, query = request.match_info["path"], request.rel_url.raw_query_string
-        return await self._answer(request, wire.Call(request.method, path, query, body))
+        return await self._response(request, wire.Call(request.method, path, query, body))
 
     async def _stack_file(self, request: web.Request) -> web.StreamResponse:
-        return await self._answer(request, wire.ReadStack(request.match_info["name"]))
+        return await self._response(request, wire.ReadStack(request.match_info["name"]))
 
     async def _stack(self, request: web.Request) -> web.StreamResponse:
         """Plan, deploy or remove a stack."""
         _check_header(request)
         wanted = await read_json(request, StackBody)
         what = wire.ChangeStack(request.match_info["name"], request.match_info["verb"], wanted.file)
-        return await self._answer(request, what)
+        return await self._response(request, what)
 
     async def _terminal(self, request: web.Request) -> web.StreamResponse:
         """Open a shell in a container of this host, or of a task. A websocket can't have the page's header, so the
@@ -158,8 +158,8 @@ class Page:
         origin = request.headers.get("Origin", "")
         if origin.partition("://")[2] != request.host:
             raise Forbidden("only the page itself opens terminals")
-        place = f"{request.match_info['kind']}/{request.match_info['id']}"
-        async with self._asked(request, wire.Terminal(place, request.query.get("size", ""))) as (head, line):
+        path = f"{request.match_info['kind']}/{request.match_info['id']}"
+        async with self._forward(request, wire.Terminal(path, request.query.get("size", ""))) as (head, line):
             if head.error:
                 return _refused(head)
             screen = web.WebSocketResponse(heartbeat=30)
@@ -172,17 +172,17 @@ class Page:
     # --- the desk -----------------------------------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
-    async def _asked(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Line]]:
+    async def _forward(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Channel]]:
         """Pass a request on. Raises Unavailable without an answer."""
         peer = request.transport.get_extra_info("peername") if request.transport is not None else None
         secret = request.cookies.get(self._cookie(request), "")
         try:
-            line = await Line.over(await self._dial())
+            line = await Channel.over(await self._dial())
         except OSError as error:
             raise Unavailable(f"the daemon does not answer: {error}") from None
         try:
             try:
-                await line.send(Asked(what, secret, request.host, peer[0] if peer else ""))
+                await line.send(ApiRequest(what, secret, request.host, peer[0] if peer else ""))
                 head = await line.receive(Head)
             except ConnectionError as error:
                 raise Unavailable(f"the daemon does not answer: {error}") from None
@@ -190,11 +190,11 @@ class Page:
         finally:
             line.close()
 
-    async def _answer(self, request: web.Request, what: wire.What) -> web.StreamResponse:
+    async def _response(self, request: web.Request, what: wire.What) -> web.StreamResponse:
         """The desk's answer, as it arrives."""
         _check_header(request)
         request[HEADERS].update(self._safe)
-        async with self._asked(request, what) as (head, line):
+        async with self._forward(request, what) as (head, line):
             if head.error:
                 return _refused(head)
             if head.status == 204:
@@ -217,13 +217,13 @@ class Page:
         return f"{'__Host-' if self._secure else ''}shoal-{port}"
 
 
-async def _show(line: Line, screen: web.WebSocketResponse) -> None:
+async def _show(line: Channel, screen: web.WebSocketResponse) -> None:
     """What the shell writes, and as text why there is none."""
     while message := await line.receive_any():
         await (screen.send_str(message) if isinstance(message, str) else screen.send_bytes(message))
 
 
-async def _hear(line: Line, screen: web.WebSocketResponse) -> None:
+async def _hear(line: Channel, screen: web.WebSocketResponse) -> None:
     async for message in screen:
         if message.type in (WSMsgType.BINARY, WSMsgType.TEXT):
             await line.send(message.data)

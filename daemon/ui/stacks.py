@@ -21,7 +21,7 @@ import msgspec
 from api.errors import InvalidArgument, Unavailable, Upstream
 from api.types.base import Api
 from base.offload import Pool
-from daemon.commands.plan import rehearsed, told
+from daemon.commands.plan import describe, dry_run
 from daemon.stackcli import stack
 from daemon.ui.daemonapi import DaemonApi
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
@@ -64,8 +64,8 @@ class Stacks:
         return await self._run(partial(self._plan, name, wanted.file))
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
-        changes = rehearsed(self._socket, ["--prune", "-c", "-", name], text, self._user, cancelled)
-        return list(told(self._socket, changes))
+        changes = dry_run(self._socket, ["--prune", "-c", "-", name], text, self._user, cancelled)
+        return list(describe(self._socket, changes))
 
     async def deploy(self, name: str, wanted: StackFile) -> None:
         """Services that are no longer in the file are removed.
@@ -120,9 +120,9 @@ class Stacks:
 
     async def _kept(self, name: str) -> list[dict[str, Any]]:
         filters = quote(msgspec.json.encode({"label": [f"{NAMESPACE}={name}", f"{SOURCE}=true"]}))
-        async with self._api.request("GET", "configs", query=f"filters={filters}") as answer:
-            found = msgspec.json.decode(await answer.read())
-            if answer.status != 200:
+        async with self._api.request("GET", "configs", query=f"filters={filters}") as response:
+            found = msgspec.json.decode(await response.read())
+            if response.status != 200:
                 raise Upstream(str(found["message"]))
             return list(found)
 

@@ -8,7 +8,7 @@ import contextlib
 import re
 
 from api.errors import Upstream
-from base.ipc.channel import Line
+from base.ipc.channel import Channel
 from base.supervise import alongside
 from daemon.ui.daemonapi import DaemonApi
 
@@ -17,16 +17,16 @@ SIZE = re.compile(r"(\d{1,4})x(\d{1,4})")
 SHELL = 'for s in bash ash sh; do command -v "$s" >/dev/null && exec "$s"; done'
 
 
-async def shell(api: DaemonApi, place: str, line: Line, size: str) -> None:
-    """Run the shell until it ends or the browser disconnects. `place`: `containers/ID` or `tasks/ID`. Raises
+async def shell(api: DaemonApi, path: str, line: Channel, size: str) -> None:
+    """Run the shell until it ends or the browser disconnects. `path`: `containers/ID` or `tasks/ID`. Raises
     Upstream."""
     first = SIZE.fullmatch(size)
     screen = {"ConsoleSize": [int(first[2]), int(first[1])]} if first else {}
-    wish = {"AttachStdin": True, "AttachStdout": True, "AttachStderr": True, "Tty": True}
+    body = {"AttachStdin": True, "AttachStdout": True, "AttachStderr": True, "Tty": True}
     command = {"Env": ["TERM=linux"], "Cmd": ["sh", "-c", SHELL]}
-    kind, _, name = place.partition("/")
+    kind, _, name = path.partition("/")
     task = f"task/{name}/" if kind == "tasks" else ""
-    made = await api.ask(f"containers/{task or name + '/'}exec", wish | command)
+    made = await api.ask(f"containers/{task or name + '/'}exec", body | command)
     running = f"exec/{task}{made['Id']}"
     reader, writer = await api.take_over(f"{running}/start", {"Tty": True} | screen)
 

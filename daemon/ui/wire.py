@@ -1,6 +1,6 @@
 """What the page's server and its desk say to each other. Each request of a browser has a connection of its own.
 
-The server sends an `Asked`. The desk answers with a `Head`, and the pieces of the answer's body; an empty piece is its
+The server sends an `ApiRequest`. The desk answers with a `Head`, and the pieces of the answer's body; an empty piece is its
 end. For a terminal, both sides send pieces, which are the messages of the browser's websocket.
 """
 
@@ -24,7 +24,7 @@ class Key(msgspec.Struct, tag="Key"):
     key: str
 
 
-class About(msgspec.Struct, tag="About"):
+class SessionInfo(msgspec.Struct, tag="About"):
     """What the page needs to know of its session."""
 
 
@@ -58,16 +58,16 @@ class ChangeStack(msgspec.Struct, tag="ChangeStack"):
 
 
 class Terminal(msgspec.Struct, tag="Terminal"):
-    """`place`: `containers/ID` or `tasks/ID`; `size`: as `100x24`, or empty."""
+    """`path`: `containers/ID` or `tasks/ID`; `size`: as `100x24`, or empty."""
 
     place: str
     size: str
 
 
-What = Key | About | Feed | Call | ReadStack | ChangeStack | Terminal
+What = Key | SessionInfo | Feed | Call | ReadStack | ChangeStack | Terminal
 
 
-class Asked(msgspec.Struct):
+class ApiRequest(msgspec.Struct):
     """A request of a browser."""
 
     what: What

@@ -9,7 +9,7 @@ from collections.abc import Collection
 import msgspec
 
 from api.errors import ShoalError
-from api.types.objects import Guest, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
+from api.types.objects import Attachment, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
 from api.wire.pools import address_pools
 from base.ids import swarm_id
 from manager.allocator import networks as nets
@@ -60,7 +60,7 @@ class Allocator:
         if change.table == "nodes":
             return change.old is None or (self._starved and change.new is None)
         if change.table == "services" and change.old is not None and change.new is not None:
-            return self._starved or _asked(change.old) != _asked(change.new)
+            return self._starved or _requested(change.old) != _requested(change.new)
         return True
 
     async def allocate(self) -> None:
@@ -74,10 +74,12 @@ class Allocator:
         networks = self._networks(batch)
         self._of_nodes = nets.of_nodes(networks)
         view = batch.view
-        addresses = Addresses(networks, view.all(Service), view.all(Task), view.all(Node), self._last, view.all(Guest))
+        addresses = Addresses(
+            networks, view.all(Service), view.all(Task), view.all(Node), self._last, view.all(Attachment)
+        )
         ingress = next((network for network in networks if network.spec.ingress), None)
         if ingress is None or ingress.allocated:
-            self._gates(batch, ingress, addresses)
+            self._ingress_endpoints(batch, ingress, addresses)
         ingress_id = ingress.id if ingress is not None else ""
         services = self._services(batch, ingress_id, addresses)
         ready = [task for task in view.tasks_in_state(TaskState.NEW) if task.service_id in services]
@@ -119,24 +121,24 @@ class Allocator:
             batch.put(outcome)
         return list(known.values())
 
-    def _gates(self, batch: Batch, ingress: SwarmNetwork | None, addresses: Addresses) -> None:
+    def _ingress_endpoints(self, batch: Batch, ingress: SwarmNetwork | None, addresses: Addresses) -> None:
         """Give each node its place on the present ingress network, and take away its place on an earlier ingress
         network."""
         wanted = [ingress.id] if ingress is not None else []
         for node in batch.view.all(Node):
-            if [place.network_id for place in node.attachments] == wanted:
+            if [attachment.network_id for attachment in node.attachments] == wanted:
                 continue
             if batch.full:
                 return
-            gates: list[NetworkAttachment] = []
+            ingress_endpoints: list[NetworkAttachment] = []
             for network_id in wanted:
                 address = addresses.take(network_id)
                 if isinstance(address, nets.Exhausted):
                     log.error("no address for the gate of node=%s", node.id)
                     self._starved = True
                     return
-                gates.append(NetworkAttachment(network_id=network_id, addresses=[address]))
-            batch.put(msgspec.structs.replace(node, attachments=gates))
+                ingress_endpoints.append(NetworkAttachment(network_id=network_id, addresses=[address]))
+            batch.put(msgspec.structs.replace(node, attachments=ingress_endpoints))
 
     # --- services and tasks -------------------------------------------------------------------------------------
 
@@ -196,8 +198,8 @@ class Allocator:
         status = msgspec.structs.replace(
             task.status, state=TaskState.PENDING, timestamp=batch.now, message=PENDING, err=""
         )
-        asked = dict.fromkeys(attachment.target for attachment in service.spec.task_template.networks)
-        made = [NodeNetwork(id=each, spec=self._of_nodes[each].spec) for each in asked if each in self._of_nodes]
+        requested = dict.fromkeys(attachment.target for attachment in service.spec.task_template.networks)
+        made = [NodeNetwork(id=each, spec=self._of_nodes[each].spec) for each in requested if each in self._of_nodes]
         task = msgspec.structs.replace(task, networks=attachments, node_networks=made)
         batch.put(msgspec.structs.replace(task, status=status, endpoint=service.endpoint))
 
@@ -213,6 +215,6 @@ def _hold(batch: Batch, task: Task, why: str) -> None:
         batch.put(msgspec.structs.replace(task, status=status))
 
 
-def _asked(service: Service) -> object:
+def _requested(service: Service) -> object:
     """The parts of a service served by this allocator."""
     return service.spec.endpoint_spec, service.spec.task_template.networks

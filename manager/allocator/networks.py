@@ -14,7 +14,17 @@ from itertools import chain
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, ShoalError
-from api.types.objects import Endpoint, Guest, NetworkAttachment, Node, Service, SwarmNetwork, Task, VirtualIP, Wire
+from api.types.objects import (
+    Attachment,
+    Endpoint,
+    NetworkAttachment,
+    Node,
+    Service,
+    SwarmNetwork,
+    Task,
+    VirtualIP,
+    Wire,
+)
 from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
 from api.wire.pools import address_pools
@@ -64,17 +74,19 @@ def allocate_network(
     reserved = [IPv4Network(f"{node.status.addr}/24", strict=False) for node in nodes if _is_ipv4(node.status.addr)]
     pools: list[IPAMPool] = []
     try:
-        for wish in networks6.four(network.spec) or [IPAMPool()]:
-            chosen = wish.subnet or str(choose_subnet(pools_from, [*taken, *reserved]))
-            subnet = make_subnet(chosen, wish.gateway, wish.range, wish.auxiliary)
+        for requested_pool in networks6.four(network.spec) or [IPAMPool()]:
+            chosen = requested_pool.subnet or str(choose_subnet(pools_from, [*taken, *reserved]))
+            subnet = make_subnet(chosen, requested_pool.gateway, requested_pool.range, requested_pool.auxiliary)
             taken.append(IPv4Network(chosen))
-            pools.append(msgspec.structs.replace(wish, subnet=str(subnet.network), gateway=str(subnet.gateway)))
+            pools.append(
+                msgspec.structs.replace(requested_pool, subnet=str(subnet.network), gateway=str(subnet.gateway))
+            )
         pool6 = networks6.allocate(network, others)
-        wished = chosen_vni(network.spec)
+        requested = chosen_vni(network.spec)
     except ShoalError as error:
         return error
     used = {0, *(other.vni for other in others)}
-    numbers = chain([wished], range(max(VNI_MIN, last_vni + 1), VNI_MAX), range(VNI_MIN, last_vni + 1))
+    numbers = chain([requested], range(max(VNI_MIN, last_vni + 1), VNI_MAX), range(VNI_MIN, last_vni + 1))
     vni = next(number for number in numbers if number not in used)
     return msgspec.structs.replace(network, vni=vni, pools=pools, pool6=pool6)
 
@@ -102,7 +114,7 @@ class Addresses:
         tasks: Iterable[Task],
         nodes: Iterable[Node],
         last: dict[str, int] | None = None,
-        guests: Iterable[Guest] = (),
+        attachments: Iterable[Attachment] = (),
     ) -> None:
         """`last`: for each network the last taken address, as a number. The next search begins behind it, so an address
         rests while others are free. The map is the caller's, and is changed here."""
@@ -121,8 +133,8 @@ class Addresses:
                 self._use_all(task.networks)
         for node in nodes:
             self._use_all(node.attachments)
-        for guest in guests:
-            self._use(guest.network_id, guest.address)
+        for attachment in attachments:
+            self._use(attachment.network_id, attachment.address)
 
     def _use(self, network_id: str, address: str) -> None:
         self._used.setdefault(network_id, set()).add(address.partition("/")[0])
@@ -143,9 +155,9 @@ class Addresses:
     def take_this(self, network_id: str, address: str) -> str:
         """The wished address, with its prefix length. Raises InvalidArgument, Conflict."""
         network = self._networks[network_id]
-        wished = parse_address("IPv4Address", address)
-        own = next((pool for pool in map(IPv4Network, _subnets(network)) if wished in pool), None)
-        if own is None or wished in (own.network_address, own.broadcast_address):
+        requested = parse_address("IPv4Address", address)
+        own = next((pool for pool in map(IPv4Network, _subnets(network)) if requested in pool), None)
+        if own is None or requested in (own.network_address, own.broadcast_address):
             raise InvalidArgument(f"address {address} is in no subnet of network {network.spec.name}")
         if address in self._used[network_id]:
             raise Conflict("Address already in use")

@@ -16,7 +16,7 @@ import msgspec
 from api.errors import InvalidArgument
 from api.types.objects import ScalingStep, Service, Task, TaskState
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceSpec, TaskSpec
-from api.types.usage import TaskUse
+from api.types.usage import TaskUsage
 from base.clock import NS
 from base.text import whole
 from manager.cron import schedule as cron
@@ -67,12 +67,12 @@ def scale(labels: Mapping[str, str]) -> Scale | None:
 
 def check_scale(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a wrong label, and for a service without a number of tasks to change."""
-    wish = scale(spec.labels)
-    if wish is None:
+    policy = scale(spec.labels)
+    if policy is None:
         return
     if spec.mode.is_job or spec.mode.on_each_node or cron.of_labels(spec.labels) is not None:
         raise InvalidArgument(f"label {SCALE}: only a replicated service without a timetable can be scaled")
-    if "memory" in wish.wanted and not _whole_of(spec.task_template)["memory"]:
+    if "memory" in policy.wanted and not _whole_of(spec.task_template)["memory"]:
         raise InvalidArgument(f"label {SCALE}: memory is a share of the tasks' limit: set --limit-memory")
 
 
@@ -86,8 +86,8 @@ def of_labels(labels: Mapping[str, str]) -> Scale | None:
 
 def _whole_of(template: TaskSpec) -> dict[str, int]:
     """What 100% is: a task's limit, or else its reservation; for the cpu, or else a whole processor."""
-    asked = template.resources or ResourceRequirements()
-    limits, reserved = asked.limits or Resources(), asked.reservations or Resources()
+    requested = template.resources or ResourceRequirements()
+    limits, reserved = requested.limits or Resources(), requested.reservations or Resources()
     return {
         "cpu": limits.nano_cpus or reserved.nano_cpus or NS,
         "memory": limits.memory_bytes or reserved.memory_bytes,
@@ -100,14 +100,14 @@ def counted(spec: ServiceSpec, before: ServiceSpec | None) -> ServiceSpec:
     Args:
         before: the service's present spec, if there is a service.
     """
-    wish, mode = of_labels(spec.labels), spec.mode
-    if wish is None or mode.is_job or mode.on_each_node:
+    policy, mode = of_labels(spec.labels), spec.mode
+    if policy is None or mode.is_job or mode.on_each_node:
         return spec
     if mode.replicated is not None and mode.replicated.replicas is not None:
         return spec
     replicated = before.mode.replicated if before is not None else None
     present = replicated.replicas if replicated is not None else None
-    return _with_count(spec, wish.least if present is None else present)
+    return _with_count(spec, policy.least if present is None else present)
 
 
 def _with_count(spec: ServiceSpec, count: int) -> ServiceSpec:
@@ -115,7 +115,7 @@ def _with_count(spec: ServiceSpec, count: int) -> ServiceSpec:
     return msgspec.structs.replace(spec, mode=mode)
 
 
-class Look(NamedTuple):
+class Sample(NamedTuple):
     """What the use of a service's tasks says at one moment."""
 
     at: float
@@ -127,8 +127,8 @@ class Look(NamedTuple):
 
 
 def look(
-    service: Service, wish: Scale, tasks: Sequence[Task], uses: Mapping[str, TaskUse], now: int, at: float
-) -> Look:
+    service: Service, policy: Scale, tasks: Sequence[Task], usages: Mapping[str, TaskUsage], now: int, at: float
+) -> Sample:
     """
     Args:
         now: ns, by the clock that gives the tasks their times.
@@ -136,21 +136,21 @@ def look(
     """
     count = count_of(service)
     ripe = [
-        uses[task.id]
+        usages[task.id]
         for task in tasks
-        if task.id in uses
+        if task.id in usages
         and task.desired_state is TaskState.RUNNING
         and task.status.state is TaskState.RUNNING
         and now - task.meta.updated_at >= WARM_UP_S * NS
     ]
     unknown = max(count - len(ripe), 0)
-    full, found = _whole_of(service.spec.task_template), list[Look]()
-    for name, percent in wish.wanted.items():
-        used = [use.nano_cpus if name == "cpu" else use.memory_bytes for use in ripe]
+    full, found = _whole_of(service.spec.task_template), list[Sample]()
+    for name, percent in policy.wanted.items():
+        used = [usage.nano_cpus if name == "cpu" else usage.memory_bytes for usage in ripe]
         needed = sum(used) * 100 / (full[name] * percent) if full[name] else 0.0
         mean = round(100 * sum(used) / (full[name] * len(used))) if used and full[name] else 0
         least = math.ceil(needed) if needed > count * TOLERANCE else min(math.ceil(needed), count)
-        found.append(Look(at, least, math.ceil(needed) + unknown, f"{name} at {mean}%, {percent}% wanted"))
+        found.append(Sample(at, least, math.ceil(needed) + unknown, f"{name} at {mean}%, {percent}% wanted"))
     return max(found, key=lambda each: (each.least, each.most))._replace(most=max(each.most for each in found))
 
 
@@ -165,24 +165,24 @@ def may_scale(service: Service) -> bool:
     return count_of(service) > 0 and (status is None or status.state in updatestatus.OVER)
 
 
-def next_step(wish: Scale, count: int, looks: Sequence[Look]) -> tuple[int, str] | None:
+def next_step(policy: Scale, count: int, looks: Sequence[Sample]) -> tuple[int, str] | None:
     """Another number of tasks, and the reason. None: it is right, or nobody knows yet.
 
     Args:
         looks: at the present tasks, the last one last.
     """
-    if not wish.least <= count <= wish.most:
-        return min(max(count, wish.least), wish.most), f"{wish.least} to {wish.most} tasks are allowed"
+    if not policy.least <= count <= policy.most:
+        return min(max(count, policy.least), policy.most), f"{policy.least} to {policy.most} tasks are allowed"
     if not looks:
         return None
     now = looks[-1].at
     if looks[0].at <= now - GROW_S:
         needed = min((each for each in looks if each.at >= now - GROW_S), key=lambda each: each.least)
-        if (more := min(needed.least, 2 * count, wish.most)) > count:
+        if (more := min(needed.least, 2 * count, policy.most)) > count:
             return more, needed.why
     if looks[0].at <= now - SHRINK_S:
         needed = max((each for each in looks if each.at >= now - SHRINK_S), key=lambda each: each.most)
-        if (fewer := max(needed.most, -(-count // 2), wish.least)) < count:
+        if (fewer := max(needed.most, -(-count // 2), policy.least)) < count:
             return fewer, needed.why
     return None
 

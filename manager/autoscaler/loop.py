@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
-from api.types.usage import TaskUse
+from api.types.usage import TaskUsage
 from manager.autoscaler import decide as autoscaling
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -24,14 +24,14 @@ LOOK_EVERY_S: Final = 5.0
 """As often as nodes tell their use."""
 
 
-class Meter(Protocol):
+class UsageSource(Protocol):
     """The dispatcher, which hears the nodes."""
 
     def measure(self, service_ids: Collection[str]) -> None:
         """From now on, have nodes tell the use of these services' tasks, and of no others."""
         ...
 
-    def task_uses(self) -> Mapping[str, TaskUse]:
+    def task_usage(self) -> Mapping[str, TaskUsage]:
         """By task."""
         ...
 
@@ -40,7 +40,7 @@ class Meter(Protocol):
 class _Watched:
     spec: ServiceSpec
     """Any change of the service begins a new series of looks, also a change of the number by hand."""
-    looks: deque[autoscaling.Look] = field(
+    looks: deque[autoscaling.Sample] = field(
         default_factory=lambda: deque(maxlen=int(autoscaling.SHRINK_S / LOOK_EVERY_S) + 2)
     )
 
@@ -48,7 +48,7 @@ class _Watched:
 class Scaler:
     """Leader only."""
 
-    def __init__(self, store: Store, meter: Meter) -> None:
+    def __init__(self, store: Store, meter: UsageSource) -> None:
         self._store = store
         self._meter = meter
         self._watched: dict[str, _Watched] = {}
@@ -62,16 +62,16 @@ class Scaler:
     async def step(self) -> None:
         """Look at all services with the label, and scale those whose use says so."""
         view, now, at = self._store.view(), self._store.clock.now_ns(), self._store.clock.monotonic()
-        wishes = {
-            service.id: wish
+        policies = {
+            service.id: policy
             for service in view.all(Service)
             if autoscaling.SCALE in service.spec.labels
-            and (wish := autoscaling.of_labels(service.spec.labels)) is not None
+            and (policy := autoscaling.of_labels(service.spec.labels)) is not None
         }
-        self._meter.measure(wishes.keys())
-        self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in wishes}
-        uses = self._meter.task_uses() if wishes else {}
-        for service_id, wish in wishes.items():
+        self._meter.measure(policies.keys())
+        self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in policies}
+        usages = self._meter.task_usage() if policies else {}
+        for service_id, policy in policies.items():
             service = view.get(Service, service_id)
             if service is None or not autoscaling.may_scale(service):
                 self._watched.pop(service_id, None)
@@ -79,8 +79,8 @@ class Scaler:
             seen = self._watched.get(service_id)
             if seen is None or seen.spec != service.spec:
                 seen = self._watched[service_id] = _Watched(service.spec)
-            seen.looks.append(autoscaling.look(service, wish, view.tasks_of_service(service_id), uses, now, at))
-            if (found := autoscaling.next_step(wish, autoscaling.count_of(service), seen.looks)) is not None:
+            seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
+            if (found := autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)) is not None:
                 await self._scale(service, *found)
 
     async def _scale(self, service: Service, count: int, why: str) -> None:

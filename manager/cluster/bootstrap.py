@@ -19,7 +19,7 @@ from manager.controlapi.defaults import filled
 from manager.controlapi.rootca import check_external
 
 
-class Founding(msgspec.Struct, frozen=True):
+class Bootstrap(msgspec.Struct, frozen=True):
     """The content for an empty store, and the first manager's own identity."""
 
     cluster: Cluster
@@ -27,14 +27,14 @@ class Founding(msgspec.Struct, frozen=True):
     identity: Identity
 
 
-def found(
+def init_cluster(
     spec: SwarmSpec,
     addr: str,
     clock: Clock,
     root: RootCA | None = None,
     wire: Wire | None = None,
     availability: str = "active",
-) -> Founding:
+) -> Bootstrap:
     """A new swarm whose first manager is at `addr` (host:port), with a root of its own or a given root.
 
     Raises InvalidArgument or NotSupported for a wrong spec; nothing is written anywhere.
@@ -64,7 +64,7 @@ def found(
         manager_status=ManagerStatus(addr=addr),
         certificate=Certificate(role="manager", certificate_pem=identity.certificate_pem, state="issued"),
     )
-    return Founding(cluster, node, identity)
+    return Bootstrap(cluster, node, identity)
 
 
 def own_identity(cluster: Cluster, node_id: str, now_ns: int) -> Identity:

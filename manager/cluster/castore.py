@@ -12,7 +12,7 @@ from manager.forward import LeaderLink
 from manager.store.store import Store
 
 
-class Registry:
+class CaStore:
     """Satisfies `ca.server.NodeRegistry`."""
 
     def __init__(self, store: Store, link: LeaderLink) -> None:

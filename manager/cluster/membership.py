@@ -41,10 +41,10 @@ class Membership:
     """Satisfies `manager.controlapi.mutations.RaftMembers`."""
 
     def __init__(
-        self, store: Store, raft: RaftNode, answers_elsewhere: Callable[[int, str], bool] = lambda raft_id, addr: False
+        self, store: Store, raft: RaftNode, responds_elsewhere: Callable[[int, str], bool] = lambda raft_id, addr: False
     ) -> None:
-        """`answers_elsewhere`: whether a member still answers at its recorded address, if that is not `addr`."""
-        self._answers_elsewhere = answers_elsewhere
+        """`responds_elsewhere`: whether a member still answers at its recorded address, if that is not `addr`."""
+        self._responds_elsewhere = responds_elsewhere
         self._store = store
         self._raft = raft
         self._changing = asyncio.Lock()
@@ -196,7 +196,7 @@ class Membership:
     # --- steps --------------------------------------------------------------------------------------------------
 
     def _refuse_clone(self, node_id: str, status: ManagerStatus, addr: str) -> None:
-        if self._answers_elsewhere(status.raft_id, addr):
+        if self._responds_elsewhere(status.raft_id, addr):
             raise errors.Unavailable(f"manager {node_id} still answers at {status.addr}, so it has not moved to {addr}")
 
     async def _in_turn(self, change: Callable[[], Awaitable[None]]) -> None:

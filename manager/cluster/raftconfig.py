@@ -24,17 +24,18 @@ DEFAULT = RaftConfig(limits=Limits(heartbeat_tick=HEARTBEAT_TICKS))
 """For a manager without knowledge of its swarm's settings."""
 
 
-def raft_settings(wished: Wished, present: RaftConfig) -> RaftConfig:
+def raft_settings(settings: Wished, present: RaftConfig) -> RaftConfig:
     """`present` with the swarm's wishes; a 0 leaves the present value."""
-    heartbeat = wished.heartbeat_tick * HEARTBEAT_TICKS or present.limits.heartbeat_tick
-    election = wished.election_tick * ELECTION_TICKS // 3 or present.limits.election_tick
+    heartbeat = settings.heartbeat_tick * HEARTBEAT_TICKS or present.limits.heartbeat_tick
+    election = settings.election_tick * ELECTION_TICKS // 3 or present.limits.election_tick
     limits = msgspec.structs.replace(
         present.limits, heartbeat_tick=heartbeat, election_tick=max(election, HEARTBEATS_MIN * heartbeat)
     )
     return msgspec.structs.replace(
         present,
         limits=limits,
-        snapshot_interval=wished.snapshot_interval or present.snapshot_interval,
-        log_entries_for_slow_followers=wished.log_entries_for_slow_followers or present.log_entries_for_slow_followers,
-        keep_old_snapshots=wished.keep_old_snapshots or 0,
+        snapshot_interval=settings.snapshot_interval or present.snapshot_interval,
+        log_entries_for_slow_followers=settings.log_entries_for_slow_followers
+        or present.log_entries_for_slow_followers,
+        keep_old_snapshots=settings.keep_old_snapshots or 0,
     )

@@ -16,8 +16,8 @@ from api.errors import Internal, Unauthorized, Unavailable
 from base import mirroredfile
 from base.atomicfile import write_durably
 from base.clock import NS, Clock
-from base.mirroredfile import Twice
-from ca.autolock import Vault
+from base.mirroredfile import MirroredFile
+from ca.autolock import KeySealer
 from raft.storage.encryption import KEY_BYTES, KeyRing
 
 FILE = "swarm-raft.keys"
@@ -44,13 +44,13 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
 class RaftKeys:
     """A manager's keys; the storage seals with `ring`."""
 
-    def __init__(self, directory: Path, clock: Clock, *, log_exists: bool, vault: Vault | None = None) -> None:
+    def __init__(self, directory: Path, clock: Clock, *, log_exists: bool, sealer: KeySealer | None = None) -> None:
         """Read the keys, or make the first key for a new log. Blocks.
 
         Raises Unavailable for a log without a key, Internal for an unreadable file, Unauthorized for a locked file.
         """
-        self._vault = vault or Vault(directory)
-        self._kept = Twice.beside(directory, FILE)
+        self._sealer = sealer or KeySealer(directory)
+        self._kept = MirroredFile.beside(directory, FILE)
         self._clock = clock
         self._keys = self._read()
         if not self._keys:
@@ -96,7 +96,7 @@ class RaftKeys:
             except msgspec.MsgspecError as error:
                 damage = error
             except Unauthorized as error:
-                if self._vault.locked:
+                if self._sealer.locked:
                     raise
                 damage = error
         if damage is not None and not found:
@@ -109,36 +109,36 @@ class RaftKeys:
             raise Internal(f"{self._kept.first}: keys wrapped by {content.wrapped!r} are not known to this version")
         keys = content.keys
         if content.wrapped == LOCKED:
-            keys = msgspec.json.decode(self._vault.unseal(content.sealed), type=list[_Key])
+            keys = msgspec.json.decode(self._sealer.unseal(content.sealed), type=list[_Key])
         return keys
 
     def _write(self, keys: list[_Key]) -> None:
         """Durable on return, whole after a crash."""
         content = _File(keys=keys)
-        if self._vault.open_now:
-            content = _File(wrapped=LOCKED, sealed=self._vault.seal(msgspec.json.encode(keys)))
+        if self._sealer.open_now:
+            content = _File(wrapped=LOCKED, sealed=self._sealer.seal(msgspec.json.encode(keys)))
         for path in reversed(self._kept):  # a crash must not leave plain keys beside sealed keys
             write_durably(path, msgspec.json.encode(content))
         self._keys = keys
 
 
-def sealed_again(stored: bytes, vault: Vault) -> bytes | None:
+def sealed_again(stored: bytes, sealer: KeySealer) -> bytes | None:
     """The content of a file of keys, sealed by an open vault; None if it is damaged or sealed by another vault."""
     try:
         content = msgspec.json.decode(stored, type=_File)
-        keys = vault.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
+        keys = sealer.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
     except (msgspec.MsgspecError, Unauthorized):
         return None
-    return msgspec.json.encode(_File(wrapped=LOCKED, sealed=vault.seal(keys)))
+    return msgspec.json.encode(_File(wrapped=LOCKED, sealed=sealer.seal(keys)))
 
 
 def set_aside(directory: Path) -> None:
     """Rename unreadable files."""
-    for path in Twice.beside(directory, FILE):
+    for path in MirroredFile.beside(directory, FILE):
         if path.exists():
             mirroredfile.set_aside(path)
 
 
 def forget(directory: Path) -> None:
     """Remove the keys of a former manager."""
-    Twice.beside(directory, FILE).remove()
+    MirroredFile.beside(directory, FILE).remove()

@@ -14,11 +14,11 @@ import msgspec
 from api.errors import ShoalError
 from api.types.levels import Need, need
 from api.types.logs import LogsMessage, LogsWanted
-from api.types.objects import Cluster, Guest, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
-from api.types.overview import Trouble
-from api.types.secret import Config, Kind, PayloadSpec, Secret
+from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
+from api.types.overview import Problem
+from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
-from api.types.tunnel import VisitStream
+from api.types.tunnel import TunnelStream
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager.controlapi import secrets
@@ -51,34 +51,34 @@ class Logs(Protocol):
     def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]: ...
 
 
-class Pictures(Protocol):
+class OverviewWatch(Protocol):
     """The swarm at a glance."""
 
     def read(self) -> AsyncGenerator[bytes, None]: ...
 
-    async def judge(self) -> list[Trouble]: ...
+    async def judge(self) -> list[Problem]: ...
 
     def with_reasons(self, tasks: Sequence[Task]) -> list[Task]: ...
 
 
-class Visits(Protocol):
+class Tunnels(Protocol):
     """Ways to the containers of tasks."""
 
-    def open(self, view: View, task: Task) -> AbstractAsyncContextManager[VisitStream]: ...
+    def open(self, view: View, task: Task) -> AbstractAsyncContextManager[TunnelStream]: ...
 
 
 class Control:
     """Lives as long as its manager."""
 
     def __init__(
-        self, store: Store, leader: Leader, node_id: str, logs: Logs, pictures: Pictures, visits: Visits
+        self, store: Store, leader: Leader, node_id: str, logs: Logs, overview_watch: OverviewWatch, tunnels: Tunnels
     ) -> None:
         self._store = store
         self._leader = leader
         self._node_id = node_id
         self._logs = logs
-        self._pictures = pictures
-        self._visits = visits
+        self._overview_watch = overview_watch
+        self._tunnels = tunnels
 
     async def _view(self) -> View:
         await self._leader.read_barrier()
@@ -198,9 +198,13 @@ class Control:
 
     # --- networks -----------------------------------------------------------------------------------------------
 
-    def guests_on(self, network_id: str) -> set[str]:
+    def attachments_on(self, network_id: str) -> set[str]:
         """The nodes with users' own containers on a network from the last `get_network`."""
-        return {guest.node_id for guest in self._store.view().all(Guest) if guest.network_id == network_id}
+        return {
+            attachment.node_id
+            for attachment in self._store.view().all(Attachment)
+            if attachment.network_id == network_id
+        }
 
     async def list_networks(self) -> list[SwarmNetwork]:
         return (await self._view()).all(SwarmNetwork)
@@ -221,51 +225,51 @@ class Control:
 
     # --- secrets and configs ------------------------------------------------------------------------------------
 
-    async def list_payloads(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]:
+    async def list_dependencies(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]:
         return secrets.select(await self._view(), kind, filters)
 
-    async def get_payload(self, kind: Kind, ref: str) -> Secret | Config:
+    async def get_dependency(self, kind: Kind, ref: str) -> Secret | Config:
         return secrets.find(await self._view(), kind, ref)
 
-    async def create_payload(self, kind: Kind, spec: PayloadSpec) -> str:
+    async def create_dependency(self, kind: Kind, spec: DependencySpec) -> str:
         self._check_level(Need(1, f"{kind}s"))
-        return str(await self._leader.execute(ops.CreatePayload(kind=kind, spec=spec)))
+        return str(await self._leader.execute(ops.CreateDependency(kind=kind, spec=spec)))
 
-    async def update_payload(self, kind: Kind, ref: str, spec: PayloadSpec, version: int) -> None:
-        await self._leader.execute(ops.UpdatePayload(kind=kind, ref=ref, spec=spec, version=version))
+    async def update_dependency(self, kind: Kind, ref: str, spec: DependencySpec, version: int) -> None:
+        await self._leader.execute(ops.UpdateDependency(kind=kind, ref=ref, spec=spec, version=version))
 
-    async def remove_payload(self, kind: Kind, ref: str) -> None:
-        await self._leader.execute(ops.RemovePayload(kind=kind, ref=ref))
+    async def remove_dependency(self, kind: Kind, ref: str) -> None:
+        await self._leader.execute(ops.RemoveDependency(kind=kind, ref=ref))
 
     # --- tasks --------------------------------------------------------------------------------------------------
 
     async def list_tasks(self, filters: Filters) -> list[Task]:
-        return self._pictures.with_reasons(list_tasks(await self._view(), filters, self._node_id))
+        return self._overview_watch.with_reasons(list_tasks(await self._view(), filters, self._node_id))
 
     async def get_task(self, ref: str) -> Task:
-        return self._pictures.with_reasons([find_task(await self._view(), ref)])[0]
+        return self._overview_watch.with_reasons([find_task(await self._view(), ref)])[0]
 
     def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
         """As `manager.logs.ServiceLogs.read`."""
         return self._logs.read(wanted)
 
     @asynccontextmanager
-    async def visit(self, ref: str) -> AsyncIterator[tuple[str, VisitStream]]:
-        """A task's container by its id, and a connection to its engine's API, as `manager.tunnels.Visits.open`."""
+    async def tunnel(self, ref: str) -> AsyncIterator[tuple[str, TunnelStream]]:
+        """A task's container by its id, and a connection to its engine's API, as `manager.tunnels.Tunnels.open`."""
         view = await self._view()
         task = find_task(view, ref)
-        async with self._visits.open(view, task) as visit:
-            yield task.status.container_id, visit
+        async with self._tunnels.open(view, task) as tunnel:
+            yield task.status.container_id, tunnel
 
     # --- the whole swarm ----------------------------------------------------------------------------------------
 
-    def picture(self) -> AsyncGenerator[bytes, None]:
-        """As `manager.overview.watch.Pictures.read`."""
-        return self._pictures.read()
+    def overview(self) -> AsyncGenerator[bytes, None]:
+        """As `manager.overview.watch.OverviewWatch.read`."""
+        return self._overview_watch.read()
 
-    async def troubles(self) -> list[Trouble]:
-        """As `manager.overview.watch.Pictures.judge`."""
-        return await self._pictures.judge()
+    async def problems(self) -> list[Problem]:
+        """As `manager.overview.watch.OverviewWatch.judge`."""
+        return await self._overview_watch.judge()
 
 
 def with_reachability(node: Node, members: ops.Members) -> Node:

@@ -12,7 +12,7 @@ from api.errors import InvalidArgument, NotFound
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire.filters import has_label
 from base.ids import with_prefix
-from manager.spec.specequal import alike
+from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
@@ -129,7 +129,7 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
             "label": lambda task, value: has_label(task.labels, value),
             "_up-to-date": lambda task, value: _up_to_date(view, task) is (value.lower() in ("1", "true")),
             "runtime": lambda task, value: value == "container",
-            "desired-state": lambda task, value: task.wish == value.lower(),
+            "desired-state": lambda task, value: task.desired_label == value.lower(),
         },
     )
 
@@ -137,7 +137,7 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
 def _up_to_date(view: View, task: Task) -> bool:
     """Whether the task was made from its service's present spec."""
     service = view.get(Service, task.service_id)
-    return service is not None and alike(task.spec, service.spec.task_template)
+    return service is not None and specs_equal(task.spec, service.spec.task_template)
 
 
 def _select(items: Iterable[T], filters: Filters, tests: Mapping[str, Callable[[T, str], bool]]) -> list[T]:

@@ -46,7 +46,7 @@ class RaftMembers(Protocol):
     async def remove(self, raft_id: int) -> None: ...
 
 
-class Writes:
+class Mutations:
     """Runs the control API's operations."""
 
     def __init__(
@@ -181,8 +181,8 @@ class Writes:
             if cluster is not None:
                 batch.put(msgspec.structs.replace(cluster, removed_nodes=[*cluster.removed_nodes, node.id]))
             batch.delete(node)
-            for guest in batch.view.guests_on_node(node.id):
-                batch.delete(guest)
+            for attachment in batch.view.attachments_on_node(node.id):
+                batch.delete(attachment)
 
         await self._update(change)
 

@@ -12,7 +12,7 @@ import msgspec
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
-from api.types.objects import Guest, Service, SwarmNetwork, Task, TaskState
+from api.types.objects import Attachment, Service, SwarmNetwork, Task, TaskState
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from api.wire import nodenetworks
 from api.wire.ipam import make_subnet
@@ -107,9 +107,9 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
         wanted = wanted and view.get(Service, task.service_id) is not None
         if wanted and network.id in task.on_networks:
             raise Forbidden(f"network {network.spec.name} is in use by task {task.id}")
-    for guest in view.all(Guest):
-        if guest.network_id == network.id:
-            raise Forbidden(f"network {network.spec.name} is in use by container {guest.name}")
+    for standalone in view.all(Attachment):
+        if standalone.network_id == network.id:
+            raise Forbidden(f"network {network.spec.name} is in use by container {standalone.name}")
 
 
 def find_network(view: View, ref: str) -> SwarmNetwork:

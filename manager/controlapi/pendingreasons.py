@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, Waiting
-from api.wire.hints import cure
+from api.wire.hints import hint
 from base.clock import NS
 from manager.labels.definitions import STAY, VOLUMES
 
@@ -54,7 +54,7 @@ def _given_up(last: Task) -> Waiting | None:
         state=last.status.state,
         since=last.status.timestamp,
         reason=f"its restart policy starts it no more: {last.status.err}",
-        cure="; ".join(filter(None, (cure(last), again))),
+        hint="; ".join(filter(None, (hint(last), again))),
     )
 
 
@@ -91,5 +91,5 @@ def _of(slot: list[Task]) -> Waiting | None:
         state=task.status.state,
         since=since,
         reason=reason or "it waits for its turn",
-        cure=cure(task) or (cure(failed) if failed is not None else ""),
+        hint=hint(task) or (hint(failed) if failed is not None else ""),
     )

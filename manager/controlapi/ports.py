@@ -12,8 +12,8 @@ from api.types.swarm import ServiceSpec
 def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) -> None:
     """Raises InvalidArgument if another service has one of the ports. Services may share ports of mode host: their
     tasks go to different nodes."""
-    asked = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
-    wanted = {(port.protocol, port.published_port): port.on_host for port in asked if port.published_port}
+    requested = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    wanted = {(port.protocol, port.published_port): port.on_host for port in requested if port.published_port}
     for other in services if wanted else ():
         theirs = other.spec.endpoint_spec.ports if other.spec.endpoint_spec is not None else []
         held = other.endpoint.ports if other.endpoint is not None else []

@@ -19,23 +19,23 @@ def check_external(spec: SwarmSpec, root_pem: bytes) -> None:
             raise NotSupported("CAConfig.ExternalCAs.CACert: an external CA signs for the swarm's own root alone")
 
 
-def rotated(cluster: Cluster, before: CAConfig, asked: CAConfig, now_ns: int) -> Cluster:
+def rotated(cluster: Cluster, before: CAConfig, requested: CAConfig, now_ns: int) -> Cluster:
     """`cluster` has its new spec already. The result also has the replacement of its root begun, if requested.
 
     Clients read the spec and send it back: an absent or unchanged counter or certificate requests nothing. Raises
     InvalidArgument, Conflict.
     """
-    counted = asked.force_rotate not in (0, before.force_rotate)
-    if asked.signing_ca_cert in ("", before.signing_ca_cert):
+    counted = requested.force_rotate not in (0, before.force_rotate)
+    if requested.signing_ca_cert in ("", before.signing_ca_cert):
         if not counted:
             config = msgspec.structs.replace(cluster.spec.ca_config, force_rotate=before.force_rotate,
                                              signing_ca_cert=before.signing_ca_cert)  # fmt: skip
             return msgspec.structs.replace(cluster, spec=msgspec.structs.replace(cluster.spec, ca_config=config))
-        if not asked.signing_ca_cert:
+        if not requested.signing_ca_cert:
             return begun(cluster, now_ns)
-    if not asked.signing_ca_key:
+    if not requested.signing_ca_key:
         raise InvalidArgument("CAConfig.SigningCAKey: a root certificate needs its key")
-    root = given_root(asked.signing_ca_cert.encode(), asked.signing_ca_key.encode(), "CAConfig.SigningCACert")
+    root = given_root(requested.signing_ca_cert.encode(), requested.signing_ca_key.encode(), "CAConfig.SigningCACert")
     return begun(cluster, now_ns, root)
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.types.objects import Service
-from api.types.secret import TYPES, Config, Kind, PayloadSpec, Secret
+from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire import templates
 from base.ids import swarm_id
@@ -35,62 +35,64 @@ _NAME = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?", re.ASCII)
 T = TypeVar("T")
 
 
-class PayloadWrites:
+class DependencyMutations:
     """Runs the operations on secrets and configs."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def handlers(self) -> ops.Handlers:
-        return {ops.CreatePayload: self.create, ops.UpdatePayload: self.update, ops.RemovePayload: self.remove}
+        return {ops.CreateDependency: self.create, ops.UpdateDependency: self.update, ops.RemoveDependency: self.remove}
 
     async def _update(self, change: Callable[[Batch], T]) -> T:
         return await self._store.update(Component.CONTROL_API, change)
 
-    async def create(self, operation: ops.CreatePayload) -> str:
+    async def create(self, operation: ops.CreateDependency) -> str:
         kind, given = operation.kind, operation.spec
         check(kind, given)
-        spec = PayloadSpec(name=given.name, labels=given.labels, data=given.data, templating=given.templating)
+        spec = DependencySpec(name=given.name, labels=given.labels, data=given.data, templating=given.templating)
 
         def change(batch: Batch) -> str:
-            if batch.view.payload_named(kind, spec.name) is not None:
+            if batch.view.dependency_named(kind, spec.name) is not None:
                 raise Conflict(f"{kind} {spec.name} already exists")
-            payload = TYPES[kind](id=swarm_id(), spec=spec)
-            batch.put(payload)
-            return payload.id
+            dependency = TYPES[kind](id=swarm_id(), spec=spec)
+            batch.put(dependency)
+            return dependency.id
 
         return await self._update(change)
 
-    async def update(self, operation: ops.UpdatePayload) -> None:
+    async def update(self, operation: ops.UpdateDependency) -> None:
         given = operation.spec
         check_labels(given)
 
         def change(batch: Batch) -> None:
-            payload = find(batch.view, operation.kind, operation.ref)
-            same = not given.data or hmac.compare_digest(given.data, payload.spec.data)
-            if given.name != payload.spec.name or not same:
+            dependency = find(batch.view, operation.kind, operation.ref)
+            same = not given.data or hmac.compare_digest(given.data, dependency.spec.data)
+            if given.name != dependency.spec.name or not same:
                 raise InvalidArgument("only updates to Labels are allowed")
-            if operation.version != payload.meta.version:
+            if operation.version != dependency.meta.version:
                 raise OutOfSequence("update out of sequence")
-            batch.put(msgspec.structs.replace(payload, spec=msgspec.structs.replace(payload.spec, labels=given.labels)))
+            batch.put(
+                msgspec.structs.replace(dependency, spec=msgspec.structs.replace(dependency.spec, labels=given.labels))
+            )
 
         await self._update(change)
 
-    async def remove(self, operation: ops.RemovePayload) -> None:
+    async def remove(self, operation: ops.RemoveDependency) -> None:
         def change(batch: Batch) -> None:
-            payload = find(batch.view, operation.kind, operation.ref)
-            users = [service.spec.name for service in batch.view.all(Service) if payload.id in used_by(service.spec)]
+            dependency = find(batch.view, operation.kind, operation.ref)
+            users = [service.spec.name for service in batch.view.all(Service) if dependency.id in used_by(service.spec)]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(
-                    f"{operation.kind} '{payload.spec.name}' is in use by the following {noun}: {', '.join(users)}"
+                    f"{operation.kind} '{dependency.spec.name}' is in use by the following {noun}: {', '.join(users)}"
                 )
-            batch.delete(payload)
+            batch.delete(dependency)
 
         await self._update(change)
 
 
-def check(kind: Kind, spec: PayloadSpec) -> None:
+def check(kind: Kind, spec: DependencySpec) -> None:
     """Check a new payload. Raises InvalidArgument, never with any of the data."""
     if not spec.name:
         raise InvalidArgument("name must be provided")
@@ -106,7 +108,7 @@ def check(kind: Kind, spec: PayloadSpec) -> None:
     check_labels(spec)
 
 
-def check_labels(spec: PayloadSpec) -> None:
+def check_labels(spec: DependencySpec) -> None:
     """Raises InvalidArgument for labels too long for a transaction beside the data."""
     if sum(len(text.encode()) for text in chain(*spec.labels.items())) > LABEL_BYTES_MAX:
         raise InvalidArgument(f"Labels: at most {LABEL_BYTES_MAX} bytes")
@@ -114,8 +116,8 @@ def check_labels(spec: PayloadSpec) -> None:
 
 def find(view: View, kind: Kind, ref: str) -> Secret | Config:
     """By id, name or unique prefix of an id. Raises NotFound, InvalidArgument (ambiguous)."""
-    exact = view.payload(kind, ref) or view.payload_named(kind, ref)
-    return exact or by_prefix(kind, view.payloads(kind), ref)
+    exact = view.dependency(kind, ref) or view.dependency_named(kind, ref)
+    return exact or by_prefix(kind, view.dependencies(kind), ref)
 
 
 def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequence[Secret | Config]:
@@ -123,15 +125,15 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
     ids, names, prefixes = (filters.get(name, ()) for name in ("id", "names", "name"))
     wanted = [label.partition("=") for label in filters.get("label", ())]
 
-    def chosen(payload: Secret | Config) -> bool:
-        name, labels = payload.spec.name, payload.spec.labels
+    def chosen(dependency: Secret | Config) -> bool:
+        name, labels = dependency.spec.name, dependency.spec.labels
         if not all(key in labels and (not equals or labels[key] == value) for key, equals, value in wanted):
             return False
         if not (ids or names or prefixes):
             return True
-        return payload.id.startswith(tuple(ids)) or name in names or name.startswith(tuple(prefixes))
+        return dependency.id.startswith(tuple(ids)) or name in names or name.startswith(tuple(prefixes))
 
-    return [payload for payload in view.payloads(kind) if chosen(payload)]
+    return [dependency for dependency in view.dependencies(kind) if chosen(dependency)]
 
 
 # --- their services --------------------------------------------------------------------------------------------------
@@ -192,9 +194,9 @@ def _named(reference: SecretReference | ConfigReference) -> tuple[str, str]:
 def _check_there(view: View, kind: Kind, references: Sequence[tuple[str, str]]) -> None:
     """Id and name must match: a user with a certain secret in mind must not get another."""
     missing = []
-    for payload_id, name in references:
-        payload = view.payload(kind, payload_id)
-        if payload is None or payload.spec.name != name:
+    for dependency_id, name in references:
+        dependency = view.dependency(kind, dependency_id)
+        if dependency is None or dependency.spec.name != name:
             missing.append(name)
     if missing:
         noun = kind if len(missing) == 1 else f"{kind}s"

@@ -21,7 +21,7 @@ LOOK_EVERY_S: Final = 0.5
 """Not more often: tasks of a busy swarm change all the time."""
 
 
-class Timekeeper:
+class CronLoop:
     """Leader only."""
 
     def __init__(self, store: Store) -> None:

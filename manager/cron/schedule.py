@@ -44,7 +44,7 @@ _COURTESY_NS: Final = 10 * NS
 meanwhile is not due any more."""
 
 
-class Timetable(msgspec.Struct, frozen=True):
+class CronSchedule(msgspec.Struct, frozen=True):
     times: str
     zone: tzinfo = UTC
     overlap: str = "skip"
@@ -74,19 +74,19 @@ def _ns(moment: datetime) -> int:
     return int(moment.timestamp()) * NS
 
 
-def timetable(labels: Mapping[str, str]) -> Timetable | None:
+def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
     """None for a service without a timetable. Raises InvalidArgument naming the label."""
     if SCHEDULE in labels:
         words = {name: _choice(name, labels.get(name, "")) for name in _CHOICES}
         times, zone = _times(SCHEDULE, labels[SCHEDULE]), _zone(labels.get(ZONE, ""))
-        return Timetable(times, zone, words[OVERLAP], words[MISSED])
+        return CronSchedule(times, zone, words[OVERLAP], words[MISSED])
     if labels.get(f"{CRONJOB}enable", "").lower() != "true":
         return None
     skips = labels.get(f"{CRONJOB}skip-running", "").lower() == "true"
     replicas = labels.get(f"{CRONJOB}replicas", "1")
     times = _times(f"{CRONJOB}schedule", labels.get(f"{CRONJOB}schedule", ""))
     count = int(replicas) if replicas.isascii() and replicas.isdigit() else 1
-    return Timetable(times, overlap="skip" if skips else "replace", replicas=count, delay=_COURTESY_NS)
+    return CronSchedule(times, overlap="skip" if skips else "replace", replicas=count, delay=_COURTESY_NS)
 
 
 def _choice(name: str, text: str) -> str:
@@ -118,14 +118,14 @@ def _zone(text: str) -> tzinfo:
         ) from None
 
 
-def check_timetable(spec: ServiceSpec) -> None:
+def check_cron_schedule(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a wrong label, and for a service whose runs would never end."""
     if SCHEDULE not in spec.labels:
         stray = next((name for name in (ZONE, *_CHOICES) if name in spec.labels), None)
         if stray is not None:
             raise InvalidArgument(f"label {stray} needs {SCHEDULE}")
         return
-    timetable(spec.labels)
+    cron_schedule(spec.labels)
     policy = spec.task_template.restart_policy
     ends = spec.mode.replicated is not None and policy is not None and policy.condition in ("none", "on-failure")
     if not spec.mode.is_job and not ends:
@@ -135,10 +135,10 @@ def check_timetable(spec: ServiceSpec) -> None:
         )
 
 
-def of_labels(labels: Mapping[str, str]) -> Timetable | None:
+def of_labels(labels: Mapping[str, str]) -> CronSchedule | None:
     """As `timetable`; None also for a wrong label, which an older release let pass."""
     try:
-        return timetable(labels)
+        return cron_schedule(labels)
     except InvalidArgument:
         return None
 
@@ -149,7 +149,7 @@ def next_run(service: Service, now: int) -> int | None:
     return table.next(max(now, service.meta.updated_at)) if table is not None else None
 
 
-def is_due(table: Timetable, service: Service, tasks: Sequence[Task], now: int) -> bool:
+def is_due(table: CronSchedule, service: Service, tasks: Sequence[Task], now: int) -> bool:
     """Whether a run is to begin now."""
     due = table.latest(now - table.delay)
     if due <= service.meta.updated_at or (table.missed == "skip" and now - due > _LATE_NS):
@@ -169,7 +169,7 @@ def _ran_at(task: Task, moment: int) -> bool:
     return _lives(task) or (task.status.state.terminal and task.status.timestamp > moment)
 
 
-def run(table: Timetable, spec: ServiceSpec) -> ServiceSpec:
+def run(table: CronSchedule, spec: ServiceSpec) -> ServiceSpec:
     """The spec that begins a run."""
     template = spec.task_template
     mode = spec.mode

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.types.secret import Payload
+from api.types.secret import Dependency
 from manager.dispatcher.assignments import difference, wanted
 from manager.dispatcher.draining import Draining
-from manager.dispatcher.networks import Needs, NetworkTruth, NodeNetworks, network_difference
+from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference
 from manager.dispatcher.secrets import difference as payload_difference
 from manager.dispatcher.secrets import needed
 from manager.store.view import View
@@ -23,18 +23,18 @@ TASKS_PER_MESSAGE = 500
 """Keeps an assignments message below the RPC's size limit."""
 
 
-class Orders:
+class AssignmentSet:
     """The sent state of a session's node."""
 
-    def __init__(self, node_id: str, truth: NetworkTruth, draining: Draining) -> None:
+    def __init__(self, node_id: str, network_state: NetworkState, draining: Draining) -> None:
         self._node_id = node_id
-        self._truth = truth
+        self._network_state = network_state
         self._draining = draining
         self._tasks: dict[str, Task] = {}
         self._networks = NodeNetworks()
-        self._needs: Needs | None = None
+        self._needs: NodeInputs | None = None
         """The sources of `_networks`."""
-        self._payloads: frozenset[str] = frozenset()
+        self._dependencies: frozenset[str] = frozenset()
         """Ids of the node's secrets and configs."""
         self._sequence = 0
         self.held = False
@@ -47,7 +47,7 @@ class Orders:
         self._tasks = {task_id: _still_running(task) for task_id, task in tasks.items()}
         self._tasks = self._unheld(tasks, view, now_s)
         self._derive_networks(view)
-        payloads, _ = self._new_payloads(view)
+        dependencies, _ = self._new_dependencies(view)
         return AssignmentsMessage(
             complete=True,
             sequence=self._sequence,
@@ -55,7 +55,7 @@ class Orders:
             update_tasks=list(self._tasks.values()),
             update_networks=list(self._networks.networks.values()),
             update_services=list(self._networks.services.values()),
-            update_payloads=payloads,
+            update_dependencies=dependencies,
         )
 
     def next(self, view: View, now_s: float) -> list[AssignmentsMessage]:
@@ -66,9 +66,9 @@ class Orders:
         before = self._networks
         self._derive_networks(view)
         changed, gone, services, gone_services = network_difference(before, self._networks)
-        payloads, gone_payloads = self._new_payloads(view)
+        dependencies, gone_dependencies = self._new_dependencies(view)
         messages: list[AssignmentsMessage] = []
-        while update or remove or changed or gone or services or gone_services or payloads or gone_payloads:
+        while update or remove or changed or gone or services or gone_services or dependencies or gone_dependencies:
             self._sequence += 1
             last = len(update) <= TASKS_PER_MESSAGE and len(services) <= TASKS_PER_MESSAGE
             messages.append(
@@ -82,26 +82,26 @@ class Orders:
                     remove_networks=gone,
                     update_services=services[:TASKS_PER_MESSAGE],
                     remove_services=gone_services,
-                    update_payloads=payloads,
-                    remove_payloads=gone_payloads,
+                    update_dependencies=dependencies,
+                    remove_dependencies=gone_dependencies,
                 )
             )
             update, services = update[TASKS_PER_MESSAGE:], services[TASKS_PER_MESSAGE:]
-            remove, changed, gone, gone_services, payloads, gone_payloads = [], [], [], [], [], []
+            remove, changed, gone, gone_services, dependencies, gone_dependencies = [], [], [], [], [], []
         return messages
 
-    def _new_payloads(self, view: View) -> tuple[list[Payload], list[str]]:
+    def _new_dependencies(self, view: View) -> tuple[list[Dependency], list[str]]:
         """The secrets and configs needed by the node's tasks and missing on the node, and the ids of payloads no longer
         needed. They count as sent from here on."""
         now = needed(self._tasks.values(), view)
-        changes = payload_difference(self._payloads, now)
-        self._payloads = frozenset(now)
+        changes = payload_difference(self._dependencies, now)
+        self._dependencies = frozenset(now)
         return changes
 
     def _derive_networks(self, view: View) -> None:
-        needs = self._truth.needs(view, self._node_id)
+        needs = self._network_state.needs(view, self._node_id)
         if needs != self._needs:
-            self._networks, self._needs = self._truth.wanted(view, needs), needs
+            self._networks, self._needs = self._network_state.wanted(view, needs), needs
 
     def _unheld(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
         """The wanted tasks. If an order to stop has to wait, the node keeps the task as sent before."""

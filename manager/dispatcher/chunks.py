@@ -13,41 +13,41 @@ import msgspec
 from api.types.dataplane import OverlayService
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Task
-from api.types.secret import Payload
+from api.types.secret import Dependency
 
 PART_BYTES = 1_000_000
 """A part grows until it passes this size. The largest single item is below the store's transaction limit of 1.5 MB, and
 a message may have 4 MiB."""
 
-T = TypeVar("T", Task, OverlayService, Payload)
+T = TypeVar("T", Task, OverlayService, Dependency)
 
 
 def parts(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> Iterator[AssignmentsMessage]:
     """A small message itself; otherwise its parts, all but the last marked `more`."""
     task_runs = _runs(message.update_tasks, part_bytes)
     service_runs = _runs(message.update_services, part_bytes)
-    payload_runs = _runs(message.update_payloads, part_bytes)
-    if len(task_runs) + len(service_runs) + len(payload_runs) <= 1:
+    dependency_runs = _runs(message.update_dependencies, part_bytes)
+    if len(task_runs) + len(service_runs) + len(dependency_runs) <= 1:
         yield message
         return
     empty = AssignmentsMessage(complete=message.complete, sequence=message.sequence, index=message.index, more=True)
-    yield msgspec.structs.replace(message, update_tasks=[], update_services=[], update_payloads=[], more=True)
+    yield msgspec.structs.replace(message, update_tasks=[], update_services=[], update_dependencies=[], more=True)
     for tasks in task_runs:
         yield msgspec.structs.replace(empty, update_tasks=tasks)
     for services in service_runs:
         yield msgspec.structs.replace(empty, update_services=services)
-    for payloads in payload_runs:
-        yield msgspec.structs.replace(empty, update_payloads=payloads)
+    for dependencies in dependency_runs:
+        yield msgspec.structs.replace(empty, update_dependencies=dependencies)
     yield msgspec.structs.replace(empty, more=False)
 
 
 def _runs(items: list[T], part_bytes: int) -> list[list[T]]:
     runs: list[list[T]] = []
-    room = 0
+    remaining = 0
     for item in items:
-        if room <= 0:
+        if remaining <= 0:
             runs.append([])
-            room = part_bytes
+            remaining = part_bytes
         runs[-1].append(item)
-        room -= len(msgspec.msgpack.encode(item))
+        remaining -= len(msgspec.msgpack.encode(item))
     return runs

@@ -34,23 +34,23 @@ from api.types.dispatch import (
     UpdateTaskStatusResponse,
 )
 from api.types.objects import Node, NodeDescription, NodeState, NodeStatus
-from api.types.usage import TaskUse
+from api.types.usage import TaskUsage
 from base.clock import NS
 from ca.rotation import trusted
 from manager.cluster.roles import role_now
-from manager.dispatcher.assignmentset import Orders
+from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.chunks import parts
 from manager.dispatcher.clones import Clones
 from manager.dispatcher.draining import POLL_S, Draining
 from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
 from manager.dispatcher.logs import LogBroker
-from manager.dispatcher.metrics import Figures
-from manager.dispatcher.networks import NetworkTruth
+from manager.dispatcher.metrics import Metrics
+from manager.dispatcher.networks import NetworkState
 from manager.dispatcher.sessions import Session, Sessions
 from manager.dispatcher.statuses import StatusWriter
-from manager.dispatcher.tunnelrequests import Summons
-from manager.dispatcher.wakeups import Signals
-from manager.operations import GetUses, Uses
+from manager.dispatcher.tunnelrequests import TunnelRequests
+from manager.dispatcher.wakeups import Wakeups
+from manager.operations import GetUsage, Usages
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -79,22 +79,22 @@ class Dispatcher:
         self._rival_addr = rival_addr
         self._store = store
         self._not_leader = not_leader
-        self.figures = Figures()
+        self.metrics = Metrics()
         self._sessions = Sessions()
         self._clones = Clones()
         self._liveness = Liveness()
-        self._statuses = StatusWriter(store, self.figures.delays)
+        self._statuses = StatusWriter(store, self.metrics.delays)
         self._draining = Draining(store.clock.monotonic())
-        self._truth = NetworkTruth()
+        self._network_state = NetworkState()
         self._changes: Watch | None = None
-        self._streams = Signals()
-        self._told = Signals()
+        self._streams = Wakeups()
+        self._notified = Wakeups()
         self._facts = SessionMessage(session_id="")
         """The common part of all nodes' session messages."""
         self._serving = False
         self._measured: frozenset[str] = frozenset()
-        self.logs = LogBroker(store, self._sessions, self._told.wake, self._require_leader)
-        self.summons = Summons(self._sessions, self._told.wake, store.clock.monotonic)
+        self.logs = LogBroker(store, self._sessions, self._notified.wake, self._require_leader)
+        self.tunnel_requests = TunnelRequests(self._sessions, self._notified.wake, store.clock.monotonic)
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.service`."""
@@ -110,9 +110,9 @@ class Dispatcher:
         """Serve until cancelled; then every session ends, and its node looks for the next leader."""
         self._clones = Clones()
         self._liveness = Liveness()
-        self._statuses = StatusWriter(self._store, self.figures.delays)
+        self._statuses = StatusWriter(self._store, self.metrics.delays)
         self._draining = Draining(self._store.clock.monotonic())
-        self._truth = NetworkTruth()
+        self._network_state = NetworkState()
         async with self._store.watch(NETWORK_TABLES | SWARM_TABLES) as changes:
             self._changes = changes
             self._take_in(Changes((), rescan=True))
@@ -135,10 +135,10 @@ class Dispatcher:
 
     def clocks(self) -> dict[str, float]:
         """By how many seconds each node's clock is ahead of ours; negative if behind."""
-        told = {session.node_id: session.clock_ahead_s for session in self._sessions.all()}
-        return {node_id: ahead_s for node_id, ahead_s in told.items() if ahead_s is not None}
+        reported = {session.node_id: session.clock_ahead_s for session in self._sessions.all()}
+        return {node_id: ahead_s for node_id, ahead_s in reported.items() if ahead_s is not None}
 
-    def uses(self) -> Uses:
+    def usages(self) -> Usages:
         """The use of connected nodes' hosts."""
         return {session.node_id: session.use for session in self._sessions.all() if session.use is not None}
 
@@ -146,9 +146,9 @@ class Dispatcher:
         """From now on, have nodes tell the use of these services' tasks, and of no others."""
         self._measured = frozenset(service_ids)
 
-    def task_uses(self) -> dict[str, TaskUse]:
+    def task_usage(self) -> dict[str, TaskUsage]:
         """By task, for the services of the last `measure`."""
-        return {task_id: use for session in self._sessions.all() for task_id, use in session.tasks.items()}
+        return {task_id: usage for session in self._sessions.all() for task_id, usage in session.tasks.items()}
 
     def _measured_on(self, node_id: str) -> list[str]:
         """The services to be measured there."""
@@ -156,9 +156,9 @@ class Dispatcher:
             return []
         return sorted(self._measured & {task.service_id for task in self._store.view().tasks_on_node(node_id)})
 
-    async def get_uses(self, operation: GetUses) -> Uses:
+    async def get_usage(self, operation: GetUsage) -> Usages:
         """For managers other than the leader."""
-        return self.uses()
+        return self.usages()
 
     # --- the calls ----------------------------------------------------------------------------------------------
 
@@ -172,7 +172,7 @@ class Dispatcher:
             session.check()
             log.info("session opened node=%s session=%s", session.node_id, session.id)
             last: SessionMessage | None = None
-            with self._told.open(peer.node_id) as signal:
+            with self._notified.open(peer.node_id) as signal:
                 session.attach(signal)
                 while True:
                     self._refresh()
@@ -225,27 +225,27 @@ class Dispatcher:
             session.attach(signal)
             progress = self._draining.open(peer.node_id, signal)
             try:
-                orders = Orders(peer.node_id, self._truth, self._draining)
+                requests = AssignmentSet(peer.node_id, self._network_state, self._draining)
                 self._refresh()
                 signal.take()
                 view = self._store.view()
-                message = orders.complete(view, self._store.clock.monotonic())
+                message = requests.complete(view, self._store.clock.monotonic())
                 progress.looked = progress.sent = view.index
-                self.figures.assignments += 1
+                self.metrics.assignments += 1
                 for part in parts(message):
                     yield part
                 while True:
-                    await signal.wait(POLL_S if orders.held else None)
+                    await signal.wait(POLL_S if requests.held else None)
                     session.check()
                     self._refresh()
-                    if not signal.take() and not orders.held:
+                    if not signal.take() and not requests.held:
                         continue
                     view = self._store.view()
-                    messages = orders.next(view, self._store.clock.monotonic())
+                    messages = requests.next(view, self._store.clock.monotonic())
                     if any(message.update_services or message.remove_services for message in messages):
                         progress.sent = view.index
                     progress.looked = view.index
-                    self.figures.assignments += len(messages)
+                    self.metrics.assignments += len(messages)
                     for message in messages:
                         for part in parts(message):
                             yield part
@@ -305,7 +305,7 @@ class Dispatcher:
         await self._store.update(Component.DISPATCHER, change)
 
     async def _watch(self, changes: Watch) -> None:
-        """Wake the streams concerned by a change. This also keeps `_truth` in step with the store while no stream
+        """Wake the streams concerned by a change. This also keeps `_network_state` in step with the store while no stream
         looks."""
         while True:
             self._take_in(await changes.next())
@@ -320,10 +320,10 @@ class Dispatcher:
         if not batch.rescan and not batch.changes:
             return
         self.logs.follow(batch)
-        view, version = self._store.view(), self._truth.version
+        view, version = self._store.view(), self._network_state.version
         networking = [change for change in batch.changes if change.table in NETWORK_TABLES]
-        self._truth.refresh(view, None if batch.rescan else networking)
-        if self._truth.version != version:
+        self._network_state.refresh(view, None if batch.rescan else networking)
+        if self._network_state.version != version:
             self._streams.wake_all()
         else:
             self._streams.wake(concerned(batch.changes))
@@ -333,9 +333,9 @@ class Dispatcher:
         facts = self._swarm_facts()
         if batch.rescan or facts != self._facts:
             self._facts = facts
-            self._told.wake_all()
+            self._notified.wake_all()
         else:
-            self._told.wake(change.id for change in changed if change.table == "nodes")
+            self._notified.wake(change.id for change in changed if change.table == "nodes")
 
     async def _watch_heartbeats(self) -> None:
         while True:
@@ -378,8 +378,8 @@ class Dispatcher:
             self._facts,
             session_id=session.id,
             role=role,
-            logs=self.logs.orders(session),
-            visits=self.summons.orders(session.node_id),
+            logs=self.logs.requests(session),
+            tunnels=self.tunnel_requests.requests(session.node_id),
         )
 
     def _swarm_facts(self) -> SessionMessage:
@@ -411,7 +411,7 @@ def concerned(changes: Iterable[Change]) -> set[str]:
         if change.table == "tasks":
             found |= {task.node_id for task in (change.old, change.new) if task is not None and task.node_id}
         if change.table == "guests":
-            found |= {guest.node_id for guest in (change.old, change.new) if guest is not None}
+            found |= {attachment.node_id for attachment in (change.old, change.new) if attachment is not None}
     return found
 
 

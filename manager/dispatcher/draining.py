@@ -16,7 +16,7 @@ from collections.abc import Iterable
 import msgspec
 
 from api.types.objects import Task, TaskState
-from manager.dispatcher.wakeups import Signal
+from manager.dispatcher.wakeups import Wakeup
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ class Progress(msgspec.Struct):
     """A node's stream. `signal`: due after a change for this node; `looked`: the index of the last comparison; `sent`:
     the index of the last message with networks; `acknowledged`: the highest index confirmed by the node."""
 
-    signal: Signal | None = None
+    signal: Wakeup | None = None
     looked: int = 0
     sent: int = 0
     acknowledged: int = 0
@@ -59,7 +59,7 @@ class Draining:
         self._heard: dict[str, float] = {}
         """Task id to when everybody was first seen to have the change."""
 
-    def open(self, node_id: str, signal: Signal | None = None) -> Progress:
+    def open(self, node_id: str, signal: Wakeup | None = None) -> Progress:
         """A node's stream begins; nobody waits for an earlier stream any more."""
         progress = self._progress[node_id] = Progress(signal)
         return progress

@@ -12,11 +12,11 @@ import msgspec
 
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import Node, SendingKey, SwarmNetwork
-from api.wire.esp import asked_for, pair_key
+from api.wire.esp import is_requested, pair_key
 
 
 def encrypted(network: SwarmNetwork) -> bool:
-    return asked_for(network.spec.driver_configuration.options)
+    return is_requested(network.spec.driver_configuration.options)
 
 
 def keys_of(node: Node | None) -> list[SendingKey]:
@@ -29,18 +29,18 @@ def may_hear(node: Node) -> bool:
     return node.description is not None and node.description.encryption is not None
 
 
-def with_keys(overlay: Overlay, node: Node, others: Iterable[tuple[str, Node]], places: Collection[str]) -> Overlay:
+def with_keys(overlay: Overlay, node: Node, others: Iterable[tuple[str, Node]], addresses: Collection[str]) -> Overlay:
     """An encrypted network in the eyes of `node`.
 
     Args:
         others: all nodes with their underlay addresses.
-        places: the addresses of nodes with tasks on the network.
+        addresses: the addresses of nodes with tasks on the network.
     """
     local = overlay.local
     keys = [
         OverlayKey(node=address, spi=key.spi, key=pair_key(key.secret, address, local))
         for address, other in others
-        if address in places and address != local and ":" not in address + local  # keys are for IPv4
+        if address in addresses and address != local and ":" not in address + local  # keys are for IPv4
         for key in keys_of(other)
     ]
     keys.sort(key=lambda key: (key.node, key.spi))

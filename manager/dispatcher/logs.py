@@ -28,7 +28,7 @@ from manager.store.store import Store
 from manager.store.view import View
 from manager.store.watch import Changes
 
-ANSWER_S = 5.0
+RESPONSE_S = 5.0
 """A silent node, unless known to be down, gets this time before its logs are given up. A node on its way to a new
 leader is back by then."""
 INCOMPLETE = (
@@ -52,7 +52,7 @@ class Subscription:
         self.wanted = wanted
         self.seen = dict(wanted.seen)
         self.nodes: dict[str, float | None] = {}
-        self._orders: dict[str, _Order] = {}
+        self._requests: dict[str, _Order] = {}
         self._reasons: dict[str, None] = {}
         """Why something is missing, in order."""
         self._unreadable = False
@@ -95,17 +95,17 @@ class Subscription:
         """The order for a node in this session. In its next session the node goes on from its last place."""
         if session.node_id not in self.nodes:
             return None
-        known = self._orders.get(session.node_id)
+        known = self._requests.get(session.node_id)
         if known is None or known.session_id != session.id:
             here = {task.id for task in view.tasks_on_node(session.node_id)}
-            seen = {task_id: place for task_id, place in self.seen.items() if task_id in here}
+            seen = {task_id: cursor for task_id, cursor in self.seen.items() if task_id in here}
             known = _Order(session.id, LogsOrder(id=self.id, wanted=replace(self.wanted, seen=seen)))
-            self._orders[session.node_id] = known
+            self._requests[session.node_id] = known
         return known.order
 
     def left(self, session: Session) -> None:
         """The node's session ended; the node may come back."""
-        known = self._orders.get(session.node_id)
+        known = self._requests.get(session.node_id)
         if known is not None and known.session_id == session.id and session.node_id in self.nodes:
             self.nodes[session.node_id] = _soon()
             self._news.set()
@@ -207,17 +207,17 @@ class LogBroker:
         self._require_leader()
         subscription = Subscription(wanted)
         subscription.begin(self._store.view())
-        asked = set(subscription.nodes)
+        requested = set(subscription.nodes)
         self._subscriptions[subscription.id] = subscription
         try:
-            self._wake(asked)
+            self._wake(requested)
             yield LogsMessage()
             async with contextlib.aclosing(subscription.messages()) as messages:
                 async for message in messages:
                     yield message
         finally:
             del self._subscriptions[subscription.id]
-            self._wake(asked | set(subscription.nodes))
+            self._wake(requested | set(subscription.nodes))
 
     async def publish(self, message: LogsPublish, peer: Peer) -> LogsTaken:
         """Raises NotFound if nobody reads any more. A node is believed only about its own tasks."""
@@ -231,7 +231,7 @@ class LogBroker:
         await subscription.take(peer.node_id, replace(message, pieces=own))
         return LogsTaken()
 
-    def orders(self, session: Session) -> list[LogsOrder]:
+    def requests(self, session: Session) -> list[LogsOrder]:
         """The node's present orders."""
         found = (subscription.order(session, self._store.view()) for subscription in self._subscriptions.values())
         return [order for order in found if order is not None]
@@ -270,7 +270,7 @@ def _is_of(view: View, task_id: str, node_id: str, subscription: Subscription) -
 
 
 def _soon() -> float:
-    return asyncio.get_running_loop().time() + ANSWER_S
+    return asyncio.get_running_loop().time() + RESPONSE_S
 
 
 def _set(taken: asyncio.Future[None]) -> None:

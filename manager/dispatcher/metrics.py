@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 
 
-class Figures(msgspec.Struct):
+class Metrics(msgspec.Struct):
     """Over all terms of this manager as leader."""
 
     assignments: int = 0
     """Messages with assignments."""
-    delays: Durations = msgspec.field(default_factory=Durations)
+    delays: DurationHistogram = msgspec.field(default_factory=DurationHistogram)
     """From the making of a task to its run."""

@@ -1,6 +1,6 @@
 """The nodes' knowledge of networks: derived from the store, and kept in step with it service by service. Pure.
 
-`NetworkTruth` holds an `OverlayService` for each service and network. A node hears of its tasks' networks, and of the
+`NetworkState` holds an `OverlayService` for each service and network. A node hears of its tasks' networks, and of the
 ingress network once any port is published. Nodes share the values, so the difference between a node's present and its
 wished state is a comparison of identities.
 
@@ -15,9 +15,9 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument
-from api.types.dataplane import Overlay, OverlayGate, OverlayPool, OverlayPort, OverlayService, OverlayTask
+from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
 from api.types.objects import (
-    Guest,
+    Attachment,
     NetworkAttachment,
     Node,
     NodeDescription,
@@ -50,7 +50,7 @@ class NodeNetworks(msgspec.Struct):
     services: dict[str, OverlayService] = msgspec.field(default_factory=dict)
 
 
-class Needs(NamedTuple):
+class NodeInputs(NamedTuple):
     """The sources of a node's networks: the truth's version, the node itself, the networks of its tasks."""
 
     version: int
@@ -66,7 +66,7 @@ def underlay(node: Node) -> str:
     return advertised or node.status.addr
 
 
-class NetworkTruth:
+class NetworkState:
     """All services on all networks, in the form for nodes."""
 
     def __init__(self) -> None:
@@ -83,7 +83,7 @@ class NetworkTruth:
         """Take in the changes; None: anything may have changed."""
         if changes is None:
             dirty = {service.id for service in view.all(Service)} | {task.service_id for task in view.all(Task)}
-            dirty |= {guest.id for guest in view.all(Guest)}
+            dirty |= {attachment.id for attachment in view.all(Attachment)}
             dirty |= set(self._known)
             self.version += 1
         else:
@@ -104,24 +104,24 @@ class NetworkTruth:
             if old is not None and new is not None and _as_seen(old) == _as_seen(new):
                 return set()
             return {(new or old).service_id}
-        if change.table == "networks" or (change.table == "nodes" and self._moves_a_gate(change)):
+        if change.table == "networks" or (change.table == "nodes" and self._moves_ingress_endpoint(change)):
             self.version += 1  # every node derives its own value from these
         elif change.table == "nodes" and keys_of(change.old) != keys_of(change.new):
             self.version += any(map(encrypted, view.all(SwarmNetwork)))
         if change.table == "nodes" and _node_as_seen(change.old) != _node_as_seen(change.new):
-            guests = {guest.id for guest in view.guests_on_node(change.id)}
-            return guests | {task.service_id for task in view.tasks_on_node(change.id)}
+            attachments = {attachment.id for attachment in view.attachments_on_node(change.id)}
+            return attachments | {task.service_id for task in view.tasks_on_node(change.id)}
         return set()
 
-    def _moves_a_gate(self, change: Change) -> bool:
+    def _moves_ingress_endpoint(self, change: Change) -> bool:
         """Whether other nodes hear of the change. Without published ports nobody hears of gates, and a thousand nodes
         join without waking each other."""
-        before, after = _gates_of(change.old), _gates_of(change.new)
-        return before != after and any(self._by_network.get(place.network_id) for _, place in before + after)
+        before, after = _ingress_endpoints_of(change.old), _ingress_endpoints_of(change.new)
+        return before != after and any(self._by_network.get(attachment.network_id) for _, attachment in before + after)
 
     def _derive(self, view: View, service_id: str) -> None:
-        guest = view.get(Guest, service_id)
-        entries = entries_of(view, service_id) if guest is None else entry_of(view, guest)
+        attachment = view.get(Attachment, service_id)
+        entries = entries_of(view, service_id) if attachment is None else entry_of(view, attachment)
         before = self._known.get(service_id, [])
         for key in before:
             if key not in entries:
@@ -141,17 +141,19 @@ class NetworkTruth:
         else:
             self._known.pop(service_id, None)
 
-    def needs(self, view: View, node_id: str) -> Needs:
+    def needs(self, view: View, node_id: str) -> NodeInputs:
         """The sources of the result of `wanted`: equal needs mean an equal result."""
         tasks = view.tasks_on_node(node_id)
-        networks = {place.network_id for task in tasks if on_node(task) for place in task.networks}
-        return Needs(
+        networks = {
+            network_attachment.network_id for task in tasks if on_node(task) for network_attachment in task.networks
+        }
+        return NodeInputs(
             version=self.version,
             node=view.get(Node, node_id),
-            networks=frozenset(networks | {guest.network_id for guest in view.guests_on_node(node_id)}),
+            networks=frozenset(networks | {attachment.network_id for attachment in view.attachments_on_node(node_id)}),
         )
 
-    def wanted(self, view: View, needs: Needs) -> NodeNetworks:
+    def wanted(self, view: View, needs: NodeInputs) -> NodeNetworks:
         """The present knowledge for a node."""
         result = NodeNetworks()
         node = needs.node
@@ -163,18 +165,20 @@ class NetworkTruth:
             if network.id not in needs.networks and not published:
                 continue
             cluster = view.cluster()
-            told = overlay(network, node, view.all(Node), cluster.wire.port if cluster is not None else 0)
+            overlay_state = overlay(network, node, view.all(Node), cluster.wire.port if cluster is not None else 0)
             if network.spec.ingress and self._named:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
-                told = msgspec.structs.replace(told, node_labels=labels)
+                overlay_state = msgspec.structs.replace(overlay_state, node_labels=labels)
             if encrypted(network):
                 if not may_hear(node):
                     continue
-                places = {task.node for service in services.values() for task in service.tasks}
-                places |= {gate.node for gate in told.gates}
-                told = with_keys(told, node, [(underlay(other), other) for other in view.all(Node)], places)
-            result.networks[network.id] = told
+                addresses = {task.node for service in services.values() for task in service.tasks}
+                addresses |= {endpoint.node for endpoint in overlay_state.ingress_endpoints}
+                overlay_state = with_keys(
+                    overlay_state, node, [(underlay(other), other) for other in view.all(Node)], addresses
+                )
+            result.networks[network.id] = overlay_state
             result.services |= services
         return result
 
@@ -196,9 +200,9 @@ def _node_as_seen(node: Node | None) -> object:
     return None if node is None else (underlay(node), node.status.state is NodeState.DOWN)
 
 
-def _gates_of(node: Node | None) -> list[tuple[str, NetworkAttachment]]:
+def _ingress_endpoints_of(node: Node | None) -> list[tuple[str, NetworkAttachment]]:
     """The other nodes' knowledge of a node: its places on networks."""
-    return [(underlay(node), place) for place in node.attachments] if node is not None else []
+    return [(underlay(node), attachment) for attachment in node.attachments] if node is not None else []
 
 
 def _serving(task: Task) -> bool:
@@ -216,7 +220,11 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
         for attachment in service.spec.task_template.networks:
             aliases[attachment.target] = list(attachment.aliases)
-    network_ids = {*vips, *aliases, *(place.network_id for task in tasks for place in task.networks)}
+    network_ids = {
+        *vips,
+        *aliases,
+        *(network_attachment.network_id for task in tasks for network_attachment in task.networks),
+    }
     mesh = service.spec.labels.get(MESH) if service is not None else None
     entries: dict[str, OverlayService] = {}
     for network_id in sorted(network_ids):
@@ -224,13 +232,15 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         if network is None:
             continue
         ports = _ports(service) if service is not None and network.spec.ingress else []
-        places = publishing.wanted(service.spec.labels) if service is not None and ports else {}
+        addresses = publishing.wanted(service.spec.labels) if service is not None and ports else {}
         placed = [
-            msgspec.structs.replace(port, at=places[port.published], proxied=mesh == PROXY and port.protocol == "tcp")
+            msgspec.structs.replace(
+                port, at=addresses[port.published], proxied=mesh == PROXY and port.protocol == "tcp"
+            )
             for port in ports
-            if port.published in places
+            if port.published in addresses
         ]
-        ports = [port for port in ports if port.published not in places]
+        ports = [port for port in ports if port.published not in addresses]
         proxied = [port for port in ports if mesh == PROXY and port.protocol == "tcp"]
         entry = OverlayService(
             network_id=network_id,
@@ -249,22 +259,27 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
     return entries
 
 
-def entry_of(view: View, guest: Guest) -> dict[str, OverlayService]:
+def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
     """A user's own container in the eyes of its network."""
-    node, network = view.get(Node, guest.node_id), view.get(SwarmNetwork, guest.network_id)
+    node, network = view.get(Node, attachment.node_id), view.get(SwarmNetwork, attachment.network_id)
     if node is None:
         return {}
-    place = OverlayTask(
-        id=guest.id,
-        name=guest.name,
-        address=guest.address.partition("/")[0],
+    network_attachment = OverlayTask(
+        id=attachment.id,
+        name=attachment.name,
+        address=attachment.address.partition("/")[0],
         node=underlay(node),
         serving=node.status.state is not NodeState.DOWN,
-        container_id=guest.container_id,
-        address6=_sixth(networks6.pair(network, guest.address)) if network is not None else "",
+        container_id=attachment.container_id,
+        address6=_sixth(networks6.pair(network, attachment.address)) if network is not None else "",
     )
     entry = OverlayService(
-        network_id=guest.network_id, id=guest.id, name=guest.name, aliases=guest.aliases, tasks=[place], guest=True
+        network_id=attachment.network_id,
+        id=attachment.id,
+        name=attachment.name,
+        aliases=attachment.aliases,
+        tasks=[network_attachment],
+        standalone=True,
     )
     return {entry.key: entry}
 
@@ -275,17 +290,17 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
         node = view.get(Node, task.node_id)
         if node is None:
             continue
-        for place in task.networks:
-            if place.network_id == network_id and place.addresses:
+        for attachment in task.networks:
+            if attachment.network_id == network_id and attachment.addresses:
                 found.append(
                     OverlayTask(
                         id=task.id,
                         name=task.name,
-                        address=place.addresses[0].partition("/")[0],
+                        address=attachment.addresses[0].partition("/")[0],
                         node=underlay(node),
                         serving=not gone and _serving(task) and node.status.state is not NodeState.DOWN,
                         container_id=task.status.container_id,
-                        address6=_sixth(place.addresses[1:]),
+                        address6=_sixth(attachment.addresses[1:]),
                         hostname=_hostname(task, node),
                     )
                 )
@@ -333,11 +348,11 @@ def overlay(network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int 
         internal=network.spec.internal,
         attachable=network.spec.attachable,
         ingress=network.spec.ingress,
-        gate=_gate(network, node),
-        gates=[
-            OverlayGate(address=address.partition("/")[0], node=underlay(other))
+        gate=_ingress_endpoint(network, node),
+        ingress_endpoints=[
+            IngressEndpoint(address=address.partition("/")[0], node=underlay(other))
             for other in sorted(nodes, key=lambda other: other.id)
-            if other.id != node.id and underlay(other) and (address := _gate(network, other))
+            if other.id != node.id and underlay(other) and (address := _ingress_endpoint(network, other))
         ],
         options=options,
         labels=network.spec.labels,
@@ -347,8 +362,8 @@ def overlay(network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int 
     )
 
 
-def _gate(network: SwarmNetwork, node: Node) -> str:
-    return next((place.addresses[0] for place in node.attachments if place.network_id == network.id), "")
+def _ingress_endpoint(network: SwarmNetwork, node: Node) -> str:
+    return next((attachment.addresses[0] for attachment in node.attachments if attachment.network_id == network.id), "")
 
 
 def network_difference(

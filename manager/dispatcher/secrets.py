@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from api.types.objects import Task, TaskState
-from api.types.secret import Payload, PayloadSpec
+from api.types.secret import Dependency, DependencySpec
 from manager.store.view import View
 
 
-def needed(tasks: Iterable[Task], view: View) -> dict[str, Payload]:
+def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
     """By id, without payloads removed from the swarm: a task with such a payload fails."""
-    found: dict[str, Payload] = {}
+    found: dict[str, Dependency] = {}
     for task in tasks:
         container = task.spec.container_spec
         if not (container.secrets or container.configs):
@@ -22,21 +22,23 @@ def needed(tasks: Iterable[Task], view: View) -> dict[str, Payload]:
         if task.desired_state > TaskState.RUNNING or task.status.state.terminal:
             continue
         for secret in container.secrets:
-            _add(found, view.payload("secret", secret.secret_id))
+            _add(found, view.dependency("secret", secret.secret_id))
         for config in container.configs:
-            _add(found, view.payload("config", config.config_id))
+            _add(found, view.dependency("config", config.config_id))
     return found
 
 
-def _add(found: dict[str, Payload], payload: Payload | None) -> None:
-    if payload is not None:
-        found[payload.id] = payload
+def _add(found: dict[str, Dependency], dependency: Dependency | None) -> None:
+    if dependency is not None:
+        found[dependency.id] = dependency
 
 
-def difference(sent: Iterable[str], now: Mapping[str, Payload]) -> tuple[list[Payload], list[str]]:
+def difference(sent: Iterable[str], now: Mapping[str, Dependency]) -> tuple[list[Dependency], list[str]]:
     """(payloads to send, ids to remove). Nodes have no use for labels."""
     update = [
-        Payload(id=key, spec=PayloadSpec(name=each.spec.name, data=each.spec.data, templating=each.spec.templating))
+        Dependency(
+            id=key, spec=DependencySpec(name=each.spec.name, data=each.spec.data, templating=each.spec.templating)
+        )
         for key, each in now.items()
         if key not in sent
     ]

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from api import errors
-from api.types.usage import NodeUse, TaskUse
+from api.types.usage import NodeUsage, TaskUsage
 from base.ids import swarm_id
-from manager.dispatcher.wakeups import Signal
+from manager.dispatcher.wakeups import Wakeup
 
 
 class Session:
@@ -26,11 +26,11 @@ class Session:
         self.ended: errors.ShoalError | None = None
         self.clock_ahead_s: float | None = None
         """The lead of the node's clock over ours, less its last heartbeat's time on the way. None: unknown."""
-        self.use: NodeUse | None = None
+        self.use: NodeUsage | None = None
         """The use of the node's host, from its last heartbeat with figures."""
-        self.tasks: dict[str, TaskUse] = {}
+        self.tasks: dict[str, TaskUsage] = {}
         """The use of the node's tasks that are measured."""
-        self._signals: set[Signal] = set()
+        self._signals: set[Wakeup] = set()
 
     def end(self, reason: errors.ShoalError) -> None:
         """No more messages; waiting streams wake up and fail with the reason."""
@@ -38,11 +38,11 @@ class Session:
         for signal in self._signals:
             signal.wake()
 
-    def attach(self, signal: Signal) -> None:
+    def attach(self, signal: Wakeup) -> None:
         """The signal of a stream, raised at the session's end."""
         self._signals.add(signal)
 
-    def detach(self, signal: Signal) -> None:
+    def detach(self, signal: Wakeup) -> None:
         self._signals.discard(signal)
 
     def check(self) -> None:

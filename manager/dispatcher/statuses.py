@@ -11,7 +11,7 @@ from api import errors
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import NS
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 from manager.store.store import Batch, Store
 from manager.store.transitions import TRANSITIONS, Component
 
@@ -40,10 +40,10 @@ def merged(task: Task, status: TaskStatus) -> Task | None:
 class StatusWriter:
     """Collects reports of all nodes; only the newest of a task counts."""
 
-    def __init__(self, store: Store, delays: Durations | None = None) -> None:
+    def __init__(self, store: Store, delays: DurationHistogram | None = None) -> None:
         """`delays` gets the time from the making of each task to its run."""
         self._store = store
-        self._delays = delays or Durations()
+        self._delays = delays or DurationHistogram()
         self._pending: dict[str, tuple[str, TaskStatus]] = {}
         self._waiting: list[asyncio.Future[None]] = []
         self._woken = asyncio.Event()

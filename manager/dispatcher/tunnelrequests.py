@@ -6,14 +6,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from api.errors import Unavailable
-from api.types.tunnel import VisitOrder
+from api.types.tunnel import TunnelRequest
 from manager.dispatcher.sessions import Sessions
-from manager.operations import Summon
+from manager.operations import RequestTunnel
 
 KEPT_S = 15.0
 
 
-class Summons:
+class TunnelRequests:
     """The orders of this manager's term as leader."""
 
     def __init__(self, sessions: Sessions, wake: Callable[[Iterable[str]], None], now: Callable[[], float]) -> None:
@@ -21,17 +21,17 @@ class Summons:
         self._sessions = sessions
         self._wake = wake
         self._now = now
-        self._orders: list[tuple[float, Summon]] = []
+        self._requests: list[tuple[float, RequestTunnel]] = []
 
-    async def summon(self, operation: Summon) -> None:
+    async def request_tunnel(self, operation: RequestTunnel) -> None:
         """Raises Unavailable when the node has no session."""
         if not self._sessions.has(operation.node_id):
             raise Unavailable(f"node {operation.node_id} is not connected")
         since = self._now() - KEPT_S
-        self._orders = [each for each in self._orders if each[0] > since]
-        self._orders.append((self._now(), operation))
+        self._requests = [each for each in self._requests if each[0] > since]
+        self._requests.append((self._now(), operation))
         self._wake([operation.node_id])
 
-    def orders(self, node_id: str) -> list[VisitOrder]:
+    def requests(self, node_id: str) -> list[TunnelRequest]:
         since = self._now() - KEPT_S
-        return [order.order for at, order in self._orders if at > since and order.node_id == node_id]
+        return [order.order for at, order in self._requests if at > since and order.node_id == node_id]

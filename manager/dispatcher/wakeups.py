@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Iterable, Iterator
 
 
-class Signal:
+class Wakeup:
     """A stream's signal. An event before the wait ends the wait at once."""
 
     def __init__(self) -> None:
@@ -35,16 +35,16 @@ class Signal:
         return due
 
 
-class Signals:
+class Wakeups:
     """The streams of a kind, by node."""
 
     def __init__(self) -> None:
-        self._by_node: dict[str, set[Signal]] = {}
+        self._by_node: dict[str, set[Wakeup]] = {}
 
     @contextlib.contextmanager
-    def open(self, node_id: str) -> Iterator[Signal]:
+    def open(self, node_id: str) -> Iterator[Wakeup]:
         """A stream's signal for as long as the stream lasts."""
-        signal = Signal()
+        signal = Wakeup()
         self._by_node.setdefault(node_id, set()).add(signal)
         try:
             yield signal

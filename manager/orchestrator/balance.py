@@ -156,16 +156,16 @@ def _best(
         return None
     cells = _cells(service, tasks, nodes)
     parsed = constraints.parse(placement.constraints)
-    places = [cell for cell in cells.values() if cell.node.id not in avoided and _open(cell, parsed, service)]
+    targets = [cell for cell in cells.values() if cell.node.id not in avoided and _open(cell, parsed, service)]
     movable = sorted((task for task in own if _runs(task) and task.node_id in cells), key=lambda task: -task.slot)
     best: Move | None = None
     gain = (0, 0)
     for source in sorted({task.node_id for task in movable}):
-        for place in places:
-            better = _gain(cells[source], place)
-            if place.node.id != source and better > gain:
+        for target in targets:
+            better = _gain(cells[source], target)
+            if target.node.id != source and better > gain:
                 task = next(task for task in movable if task.node_id == source)
-                best, gain = Move(task, source, place.node.id), better
+                best, gain = Move(task, source, target.node.id), better
     return best
 
 
@@ -212,18 +212,18 @@ def _open(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service
         return False
     resources = service.spec.task_template.resources
     wanted = (resources.reservations if resources is not None else None) or Resources()
-    room = wanted.nano_cpus <= max(cell.nano_cpus, 0) and wanted.memory_bytes <= max(cell.memory_bytes, 0)
+    has_capacity = wanted.nano_cpus <= max(cell.nano_cpus, 0) and wanted.memory_bytes <= max(cell.memory_bytes, 0)
     placement = service.spec.task_template.placement or Placement()
     few = not placement.max_replicas or cell.own < placement.max_replicas
-    return room and few and constraints.satisfied(parsed, node)
+    return has_capacity and few and constraints.satisfied(parsed, node)
 
 
-def _gain(source: Cell, place: Cell) -> tuple[int, int]:
+def _gain(source: Cell, cell: Cell) -> tuple[int, int]:
     """The effect of a move on the gap between two nodes: in the service's tasks, then in all. (0, 0): none.
 
     A gap of one would only change sides. If the service's own gap is one, its spread stays and the other gap counts.
     """
-    own, total = source.own - place.own, source.total - place.total
+    own, total = source.own - cell.own, source.total - cell.total
     if own >= 2:
         return own, total
     return (1, total) if own == 1 and total >= 2 else (0, 0)

@@ -40,13 +40,13 @@ def plan_job(context: Context, tasks: Sequence[Task]) -> list[SlotPlan]:
             plans.append(_plan(context, slot, may_create=takes_each(context.service, context.nodes.get(slot.node_id))))
         return plans
     plans += [_plan(context, slot) for slot in slots.values()]
-    room = (replicated.max_concurrent or 0) - busy.total() - sum(not _at_rest(slot) for slot in slots.values())
+    remaining = (replicated.max_concurrent or 0) - busy.total() - sum(not _at_rest(slot) for slot in slots.values())
     for number in range(1, (replicated.total_completions or 0) + 1):
-        if room <= 0:
+        if remaining <= 0:
             break
         if str(number) not in slots and str(number) not in busy:
             plans.append(_plan(context, Slot(number, "", [])))
-            room -= 1
+            remaining -= 1
     return plans
 
 

@@ -16,7 +16,7 @@ from manager.spec.updatestatus import starts_first, under_way
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.throttle import Pace
+from manager.throttle import Throttle
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ class Orchestrator:
         self._store = store
         self._dirty: set[str] = set()
         self._wake_at: dict[str, int] = {}
-        self._pace = Pace()
+        self._throttle = Throttle()
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -50,12 +50,12 @@ class Orchestrator:
         """Plan and commit until no service is dirty."""
         while self._dirty:
             await self._store.update(Component.ORCHESTRATOR, self._step)
-            await self._pace.rest()
+            await self._throttle.rest()
 
     def _step(self, batch: Batch) -> None:
         """As many services as fit into a transaction. A service too large for this transaction stays dirty and is
         planned again."""
-        with self._pace.work():
+        with self._throttle.work():
             nodes = {node.id: node for node in batch.view.all(Node)}
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()

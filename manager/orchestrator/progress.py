@@ -10,7 +10,7 @@ from api.types.objects import Service, Task, TaskState
 from manager.orchestrator.slots import is_dirty
 from manager.spec import updatestatus
 
-TOLD = updatestatus.UNDER_WAY | updatestatus.PAUSES
+REPORTED = updatestatus.UNDER_WAY | updatestatus.PAUSES
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -24,7 +24,7 @@ def progress(service: Service, tasks: Sequence[Task]) -> Progress | None:
 
     A service may have very many tasks, so specs are compared once for each version.
     """
-    if service.update_status is None or service.update_status.state not in TOLD:
+    if service.update_status is None or service.update_status.state not in REPORTED:
         return None
     newest: dict[int | str, Task] = {}
     for task in tasks:

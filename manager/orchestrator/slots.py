@@ -19,7 +19,7 @@ from base.clock import NS
 from manager.labels.definitions import VOLUMES
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
 from manager.spec import constraints
-from manager.spec.specequal import alike
+from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
 
 STEADY_NS: Final = 30 * NS
@@ -83,7 +83,7 @@ def is_dirty(task: Task, service: Service) -> bool:
     """Whether the task differs from the service's present spec. For a wanted task, only ports published by its own
     container count: all others are the routing mesh's, which only needs the task to be on the ingress network. A slot
     that has given up is tried anew after any change of ports."""
-    if task.spec_version != service.spec_version and not alike(task.spec, service.spec.task_template):
+    if task.spec_version != service.spec_version and not specs_equal(task.spec, service.spec.task_template):
         return True
     if task.endpoint is None:
         return False
@@ -96,8 +96,8 @@ def _misses_a_network(task: Task, service: Service) -> bool:
     """Whether a wanted task misses a network of the service's addresses: the ingress network, after the service's first
     published port or after a replacement of the ingress network. The mesh can't reach such a task."""
     addresses = service.endpoint.virtual_ips if service.endpoint is not None else ()
-    places = [place.network_id for place in task.networks]
-    return task.desired_state <= TaskState.RUNNING and any(vip.network_id not in places for vip in addresses)
+    network_ids = [attachment.network_id for attachment in task.networks]
+    return task.desired_state <= TaskState.RUNNING and any(vip.network_id not in network_ids for vip in addresses)
 
 
 def standing(context: Context, slot: Slot) -> Task | None:
@@ -175,7 +175,7 @@ def end(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:
     return msgspec.structs.replace(task, desired_state=desired)
 
 
-def _told_why(task: Task, nodes: Mapping[str, Node]) -> Task:
+def _with_reason(task: Task, nodes: Mapping[str, Node]) -> Task:
     """The task, with the reason in its status if its node no longer meets the constraints."""
     node = nodes.get(task.node_id)
     if node is None or not _takes_part(node) or not _misplaced(task, node):
@@ -247,7 +247,7 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
     elif not fits(task, context.nodes) or update:
         replace = update or not runs_once(task)
         if task is not serving:
-            plan.puts.append(end(_told_why(task, context.nodes)))
+            plan.puts.append(end(_with_reason(task, context.nodes)))
     elif task.desired_state is TaskState.READY:
         _release(context, rest, task, plan)
     plan.puts.extend(

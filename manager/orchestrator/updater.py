@@ -106,10 +106,10 @@ def _advance(
             message="rollback completed" if back else "update completed",
         )
         return UpdatePlan(frozenset(), done)
-    room = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)
+    remaining = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)
     # An update may interrupt an earlier update. Slots that are starting serve nobody yet, so they are replaced first.
     order = sorted(dirty, key=lambda key: not _starting(slots[key]))
-    return UpdatePlan(frozenset(order[:room]), status, wake_at)
+    return UpdatePlan(frozenset(order[:remaining]), status, wake_at)
 
 
 def _starting(slot: Slot) -> bool:

@@ -17,13 +17,13 @@ from manager.store.store import Store
 from manager.store.view import View
 
 LOOK_S = 1.0
-FALLS_KEPT = 20
+DOWNS_KEPT = 20
 
 Silent = frozenset[str]
 """Ids of nodes whose managers are silent to the leader."""
 
 
-class Falls:
+class DownHistory:
     """The latest times at which nodes were lost, as far as this manager has seen them."""
 
     def __init__(self) -> None:
@@ -33,11 +33,11 @@ class Falls:
     def look(self, nodes: Iterable[Node], now: int) -> None:
         ready = {node.id for node in nodes if node.status.state is NodeState.READY}
         for node_id in self._ready - ready:
-            self.times.setdefault(node_id, deque(maxlen=FALLS_KEPT)).append(now)
+            self.times.setdefault(node_id, deque(maxlen=DOWNS_KEPT)).append(now)
         self._ready = ready
 
 
-class Lookout:
+class NodeHealth:
     """Lives as long as its manager."""
 
     def __init__(self, store: Store, execute: Callable[[ops.Operation], Awaitable[Any]]) -> None:
@@ -47,14 +47,14 @@ class Lookout:
         self.silent: Silent = frozenset()
         """Silent in two looks in a row: a new leader has heard nobody yet."""
         self._changed = asyncio.Event()
-        self.falls = Falls()
+        self.down_history = DownHistory()
 
     async def run(self) -> None:
         """Look after the managers until cancelled. Without a leader, the last result stays."""
         before: Silent = frozenset()
         while True:
             await asyncio.sleep(LOOK_S)
-            self.falls.look(self._store.view().all(Node), self._store.clock.now_ns())
+            self.down_history.look(self._store.view().all(Node), self._store.clock.now_ns())
             try:
                 members: ops.Members = await self._execute(ops.GetMembers())
             except ShoalError:
@@ -73,10 +73,10 @@ class Lookout:
             yield self.silent
             await changed.wait()
 
-    async def uses(self) -> ops.Uses:
+    async def usages(self) -> ops.Usages:
         """The use of all reporting nodes. Empty from a leader of an older release, and without a leader."""
         try:
-            found: ops.Uses = await self._execute(ops.GetUses())
+            found: ops.Usages = await self._execute(ops.GetUsage())
         except ShoalError:
             return {}
         return found

@@ -14,8 +14,8 @@ from cryptography import x509
 
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
-from api.types.overview import Trouble
-from api.types.usage import NodeUse
+from api.types.overview import Problem
+from api.types.usage import NodeUsage
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
 from manager.labels.definitions import VOLUMES
@@ -25,13 +25,13 @@ from manager.overview.localvolumes import moves, services_with_data
 from manager.spec import updatestatus
 from manager.store.view import View
 
-PATIENCE_NS: Final = 20 * NS
+TOLERANCE_NS: Final = 20 * NS
 """For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
 LONG_NS: Final = 10 * 60 * NS
 """For what may take long: an image's download, a first health check, a restart delay."""
-FALLS: Final = 3
-"""A node that was lost so often within `FALLS_NS` is unsteady."""
-FALLS_NS: Final = 30 * 60 * NS
+DOWNS: Final = 3
+"""A node that was lost so often within `DOWNS_NS` is unsteady."""
+DOWNS_NS: Final = 30 * 60 * NS
 REJOINED_NS: Final = 60 * 60 * NS
 """For this long, a manager that had to give up its log is reported."""
 RENEWAL_SHARE: Final = 0.15
@@ -48,43 +48,43 @@ class Split(msgspec.Struct, frozen=True):
     """In the old swarm: the Raft ids of managers that were forced."""
 
 
-class Sight(msgspec.Struct, frozen=True):
+class Observations(msgspec.Struct, frozen=True):
     """What the store does not tell."""
 
     leader: str
     """The leading manager's node; "" without a leader."""
     silent: Collection[str] = ()
     """Nodes whose managers are silent to the leader."""
-    uses: Mapping[str, NodeUse] = msgspec.field(default_factory=dict)
-    falls: Mapping[str, Sequence[int]] = msgspec.field(default_factory=dict)
+    usages: Mapping[str, NodeUsage] = msgspec.field(default_factory=dict)
+    down_history: Mapping[str, Sequence[int]] = msgspec.field(default_factory=dict)
     """By node: the times of its losses, ns."""
     split: Split = Split()
 
 
-def judge(view: View, services: Sequence[Service], sight: Sight, now: int) -> list[Trouble]:
+def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The troubles of the swarm, of all its nodes, and of `services`; the worst first."""
-    found = [*_leaderless(sight), *_split(view, sight.split), *_nodes(view, sight, now)]
-    return found + [trouble for each in services for trouble in of_service(view, each, now)]
+    found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
+    return found + [problem for each in services for problem in of_service(view, each, now)]
 
 
-def _leaderless(sight: Sight) -> Iterator[Trouble]:
-    if not sight.leader:
-        yield Trouble(
+def _leaderless(observations: Observations) -> Iterator[Problem]:
+    if not observations.leader:
+        yield Problem(
             about="managers",
             what="No manager leads",
             why="nothing can be changed until most managers are back; tasks run on",
-            cure="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
+            hint="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
             "reach. Only if most managers are lost for good: docker swarm init --force-new-cluster",
         )
 
 
-def _split(view: View, split: Split) -> Iterator[Trouble]:
+def _split(view: View, split: Split) -> Iterator[Problem]:
     if split.rival_addr:
-        yield Trouble(
+        yield Problem(
             about="membership",
             what=f"A new cluster was forced here, but the old swarm was still running, led from {split.rival_addr}",
             why="there are two swarms; this one takes no nodes from the old one",
-            cure="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
+            hint="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
             "the old managers, then run docker swarm init --force-new-cluster here again",
         )
     for node in view.all(Node) if split.seceded else ():
@@ -102,7 +102,7 @@ def _split(view: View, split: Split) -> Iterator[Trouble]:
 # --- nodes ------------------------------------------------------------------------------------------------------------
 
 
-def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
+def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem]:
     nodes = view.all(Node)
     for node in nodes:
         if node.status.state is not NodeState.READY:
@@ -115,7 +115,7 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
             )
     ready = [node for node in nodes if node.status.state is NodeState.READY]
     for node in ready:
-        if node.id in sight.silent:
+        if node.id in observations.silent:
             yield _of_node(
                 node,
                 "managers",
@@ -123,8 +123,8 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
                 "the leader does not hear it; its tasks run on",
                 "see whether its shoald hangs, and whether a firewall closes its port: shoald doctor on that node",
             )
-        losses = [at for at in sight.falls.get(node.id, ()) if now - at < FALLS_NS]
-        if len(losses) >= FALLS:
+        losses = [at for at in observations.down_history.get(node.id, ()) if now - at < DOWNS_NS]
+        if len(losses) >= DOWNS:
             yield _of_node(
                 node,
                 "nodes",
@@ -132,12 +132,12 @@ def _nodes(view: View, sight: Sight, now: int) -> Iterator[Trouble]:
                 "",
                 _hint_for_unsteady(view, node),
             )
-        use = sight.uses.get(node.id)
-        if use is not None and use.tight:
+        usage = observations.usages.get(node.id)
+        if usage is not None and usage.tight:
             yield _of_node(
                 node,
                 "disk",
-                f"The disk of {_name(node)} is {use.disk_bytes / use.disk_size:.0%} full",
+                f"The disk of {_name(node)} is {usage.disk_bytes / usage.disk_size:.0%} full",
                 "",
                 "docker system prune -a on that node removes what nobody uses",
             )
@@ -160,7 +160,7 @@ def _hint_for_unsteady(view: View, node: Node) -> str:
     return f"look at its network and at its load; docker node update --availability drain {_name(node)} moves its tasks"
 
 
-def _identity(node: Node, now: int) -> Iterator[Trouble]:
+def _identity(node: Node, now: int) -> Iterator[Problem]:
     """Signs of a data root that was copied, or put back."""
     if node.clone_addr:
         yield _of_node(
@@ -181,7 +181,7 @@ def _identity(node: Node, now: int) -> Iterator[Trouble]:
         )
 
 
-def _certificate(node: Node, now: int) -> Iterator[Trouble]:
+def _certificate(node: Node, now: int) -> Iterator[Problem]:
     begins, ends = _life(node.certificate.certificate_pem) if node.certificate.certificate_pem else (0, 0)
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
@@ -204,8 +204,8 @@ def _life(certificate_pem: bytes) -> tuple[int, int]:
     return begins, ends
 
 
-def _of_node(node: Node, about: str, what: str, why: str, cure: str) -> Trouble:
-    return Trouble(about=about, kind="node", id=node.id, name=_name(node), what=what, why=why, cure=cure)
+def _of_node(node: Node, about: str, what: str, why: str, hint: str) -> Problem:
+    return Problem(about=about, kind="node", id=node.id, name=_name(node), what=what, why=why, hint=hint)
 
 
 def _name(node: Node) -> str:
@@ -215,42 +215,42 @@ def _name(node: Node) -> str:
 # --- services ---------------------------------------------------------------------------------------------------------
 
 
-def of_service(view: View, service: Service, now: int) -> Iterator[Trouble]:
+def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
     name, tasks = service.spec.name, view.tasks_of_service(service.id)
 
-    def trouble(about: str, what: str, why: str, cure: str) -> Trouble:
-        return Trouble(about=about, kind="service", id=service.id, name=name, what=what, why=why, cure=cure)
+    def problem(about: str, what: str, why: str, hint: str) -> Problem:
+        return Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)
         what = f"{name}: {PAUSED[status.state]}" + (f" at {far.done} of {far.of} tasks" if far is not None else "")
-        yield trouble("updates", what, status.message, f"docker service rollback {name}, or update it anew")
+        yield problem("updates", what, status.message, f"docker service rollback {name}, or update it anew")
     by_id = {task.id: task for task in tasks}
     entries = waiting(tasks)
     loops = [by_id[each.task_id] for each in entries if by_id[each.task_id].failures > 1]
     loops += [task for task in tasks if _ends_soon(view, task, now)]
-    if loops and now - min(task.failing_since for task in loops) > PATIENCE_NS:
+    if loops and now - min(task.failing_since for task in loops) > TOLERANCE_NS:
         worst = max(loops, key=lambda task: task.failures)
         last = _before(view, worst)
-        cure = next((each.cure for each in entries if each.task_id == worst.id and each.cure), "")
-        yield trouble(
+        hint = next((each.hint for each in entries if each.task_id == worst.id and each.hint), "")
+        yield problem(
             "tasks",
             f"{name} {_loop(worst, last, now)}",
             last.status.err if last is not None and "non-zero exit" not in last.status.err else "",
-            cure or f"docker service logs {name} has what it said",
+            hint or f"docker service logs {name} has what it said",
         )
     late = [each for each in entries if by_id[each.task_id].failures <= 1 and _is_late(by_id[each.task_id], each, now)]
     if late:
         count = "1 task" if len(late) == 1 else f"{len(late)} tasks"
-        reasons, cures = (
-            dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.cure for x in late if x.cure])
+        reasons, hints = (
+            dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.hint for x in late if x.hint])
         )
-        yield trouble("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(cures))
+        yield problem("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(hints))
     for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
         old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
-        yield trouble(
+        yield problem(
             "volumes",
             f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
             f"the data of {', '.join(move.volumes)} stayed on {old}",
@@ -258,8 +258,8 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Trouble]:
             f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
         )
     if warning := start_first_warning(service.spec):
-        why, _, cure = warning.partition(". ")
-        yield trouble("volumes", f"{name} can run two tasks on one local volume", why, cure.removesuffix("."))
+        why, _, hint = warning.partition(". ")
+        yield problem("volumes", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
 
 
 def _name_of(view: View, node_id: str) -> str:
@@ -274,7 +274,7 @@ def with_reason(view: View, task: Task, now: int) -> Task:
     """
     status = task.status
     again = task.failures > 1 and task.desired_state <= TaskState.RUNNING and not status.state.terminal
-    if not again or status.err or now - task.failing_since <= PATIENCE_NS:
+    if not again or status.err or now - task.failing_since <= TOLERANCE_NS:
         return task
     if status.state is TaskState.RUNNING and not _ends_soon(view, task, now):
         return task
@@ -305,7 +305,7 @@ def _ends_soon(view: View, task: Task, now: int) -> bool:
         return True
     last = _before(view, task)
     lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
-    return now - task.status.ran_at < 2 * lived + PATIENCE_NS // 4
+    return now - task.status.ran_at < 2 * lived + TOLERANCE_NS // 4
 
 
 def _before(view: View, task: Task) -> Task | None:
@@ -348,4 +348,4 @@ def _is_late(task: Task, entry: Waiting, now: int) -> bool:
     if task.status.state is TaskState.PENDING and task.status.err:  # no node takes the task
         return True
     short = task.status.state <= TaskState.ASSIGNED and task.desired_state is not TaskState.READY
-    return now - entry.since > (PATIENCE_NS if short else LONG_NS)
+    return now - entry.since > (TOLERANCE_NS if short else LONG_NS)

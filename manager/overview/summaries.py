@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.types.objects import Node, Service, Task, TaskState
-from api.types.overview import NodeMark, PictureMessage, PortMark, ServiceMark, TaskMark, UseMark
-from api.types.usage import NodeUse
+from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary
+from api.types.usage import NodeUsage
 from base.clock import NS
 from manager.controlapi.pendingreasons import waiting
 from manager.orchestrator.progress import progress
@@ -17,31 +17,31 @@ from manager.store.view import View
 STACK = "com.docker.stack.namespace"
 
 
-def changed(view: View, changes: Iterable[Change]) -> PictureMessage:
+def changed(view: View, changes: Iterable[Change]) -> OverviewMessage:
     """The sum of the changes, each object once. `view` is the state after the changes."""
     last = {(change.table, change.id): change for change in changes}
     shown = {(change.table, change.id) for change in changes if change.table != "tasks" or _was_shown(change)}
-    message = PictureMessage(nodes=[], services=[], tasks=[], ended=[], gone=[])
+    message = OverviewMessage(nodes=[], services=[], tasks=[], ended=[], gone=[])
     for key, change in last.items():
         new = change.new
         if change.table != "tasks" and new is None:
             message.gone.append(change.id)
         elif isinstance(new, Node):
-            message.nodes.append(node_mark(new))
+            message.nodes.append(node_summary(new))
         elif isinstance(new, Service):
-            message.services.append(service_mark(view, new))
+            message.services.append(service_summary(view, new))
         elif isinstance(new, Task) and is_shown(new):
-            message.tasks.append(task_mark(view, new))
+            message.tasks.append(task_summary(view, new))
         elif key in shown:
-            message.ended.append(task_mark(view, new or change.old))
+            message.ended.append(task_summary(view, new or change.old))
     return message
 
 
-def updating(view: View, service_ids: Iterable[str]) -> PictureMessage:
+def updating(view: View, service_ids: Iterable[str]) -> OverviewMessage:
     """The progress of these services' updates; nothing for services without an update."""
     services = [service for each in service_ids if (service := view.get(Service, each)) is not None]
-    marks = [service_mark(view, service) for service in services if service.update_status is not None]
-    return PictureMessage(services=[mark for mark in marks if mark.update_of])
+    summaries = [service_summary(view, service) for service in services if service.update_status is not None]
+    return OverviewMessage(services=[summary for summary in summaries if summary.update_of])
 
 
 def _was_shown(change: Change) -> bool:
@@ -53,9 +53,9 @@ def is_shown(task: Task) -> bool:
     return task.desired_state <= TaskState.RUNNING or not task.status.state.terminal
 
 
-def node_mark(node: Node) -> NodeMark:
+def node_summary(node: Node) -> NodeSummary:
     known = node.description
-    return NodeMark(
+    return NodeSummary(
         id=node.id,
         name=known.hostname if known is not None else "",
         state=node.status.state.value,
@@ -68,11 +68,11 @@ def node_mark(node: Node) -> NodeMark:
     )
 
 
-def use_mark(node_id: str, use: NodeUse) -> UseMark:
-    return UseMark(node_id, use.cpu, use.memory_bytes, use.disk_bytes, use.disk_size)
+def usage_summary(node_id: str, usage: NodeUsage) -> UsageSummary:
+    return UsageSummary(node_id, usage.cpu, usage.memory_bytes, usage.disk_bytes, usage.disk_size)
 
 
-def service_mark(view: View, service: Service) -> ServiceMark:
+def service_summary(view: View, service: Service) -> ServiceSummary:
     """`view`: has the service's tasks, which tell the progress of an update."""
     spec, mode, status = service.spec, service.spec.mode, service.update_status
     now = progress(service, view.tasks_of_service(service.id)) if status is not None else None
@@ -82,7 +82,7 @@ def service_mark(view: View, service: Service) -> ServiceMark:
         replicas = mode.replicated_job.max_concurrent or 1
     elif mode.replicated is not None:
         replicas = 1 if mode.replicated.replicas is None else mode.replicated.replicas
-    return ServiceMark(
+    return ServiceSummary(
         id=service.id,
         name=spec.name,
         image=spec.task_template.container_spec.image,
@@ -96,27 +96,27 @@ def service_mark(view: View, service: Service) -> ServiceMark:
         nano_cpus=wanted.nano_cpus,
         memory_bytes=wanted.memory_bytes,
         ports=[
-            PortMark(port.published_port, port.target_port, port.protocol, port.publish_mode)
+            PortSummary(port.published_port, port.target_port, port.protocol, port.publish_mode)
             for port in (service.endpoint.ports if service.endpoint is not None else ())
             if port.published_port
         ],
     )
 
 
-def task_mark(view: View, task: Task) -> TaskMark:
+def task_summary(view: View, task: Task) -> TaskSummary:
     """`view`: has the other tasks of the slot: one of them may be the reason for this task's wait."""
     state, since, reason = task.status.state, task.status.timestamp or task.meta.created_at, task.status.err
     if state < TaskState.RUNNING and task.desired_state <= TaskState.RUNNING:
         for entry in waiting(view.tasks_of_slot(task.service_id, task.slot, task.node_id)):
             if entry.task_id == task.id:
                 since, reason = entry.since, entry.reason
-    return TaskMark(
+    return TaskSummary(
         task.id,
         task.service_id,
         task.node_id,
         task.shown_slot,
         state.label,
-        task.wish,
+        task.desired_label,
         since // NS,
         reason,
     )

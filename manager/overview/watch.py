@@ -16,11 +16,19 @@ import msgspec
 
 from api.errors import Unavailable
 from api.types.objects import Node, Service, Task
-from api.types.overview import PictureMessage, Trouble
-from manager.operations import Uses
-from manager.overview.nodehealth import Lookout
-from manager.overview.problems import Sight, Split, is_sound, judge, of_service, with_reason
-from manager.overview.summaries import changed, is_shown, node_mark, service_mark, task_mark, updating, use_mark
+from api.types.overview import OverviewMessage, Problem
+from manager.operations import Usages
+from manager.overview.nodehealth import NodeHealth
+from manager.overview.problems import Observations, Split, is_sound, judge, of_service, with_reason
+from manager.overview.summaries import (
+    changed,
+    is_shown,
+    node_summary,
+    service_summary,
+    task_summary,
+    updating,
+    usage_summary,
+)
 from manager.store.store import Store
 from manager.store.watch import Changes
 
@@ -28,7 +36,7 @@ PAUSE_S = 0.25
 """Changes within this time are told together."""
 LOOK_S = 1.0
 """The period for facts without a change in the store: the leader, silent managers, the progress of updates."""
-USE_S = 5.0
+USAGE_S = 5.0
 """The period in which nodes tell their use."""
 TASKS_AT_ONCE = 2000
 SERVICES_AT_ONCE = 100
@@ -39,28 +47,28 @@ _encode = msgspec.json.Encoder().encode
 T = TypeVar("T")
 
 
-class Pictures:
+class OverviewWatch:
     """One for a manager's life."""
 
     def __init__(
-        self, store: Store, leader: Callable[[], int], lookout: Lookout, split: Callable[[], Split] = Split
+        self, store: Store, leader: Callable[[], int], node_health: NodeHealth, split: Callable[[], Split] = Split
     ) -> None:
         """`leader`: the Raft id of the leading manager, as known here; 0 without a leader."""
         self._store = store
         self._leader = leader
-        self._lookout = lookout
+        self._node_health = node_health
         self._split = split
-        self._uses: Uses = {}
+        self._usages: Usages = {}
         """As last told."""
         self._suspects: set[str] = set()
         """Services that have a trouble, or may get one by the mere passing of time."""
-        self._troubles: list[Trouble] | None = None
+        self._problems: list[Problem] | None = None
         """As last told."""
-        self._about = PictureMessage()
+        self._about = OverviewMessage()
         """Leader and silent managers, as last told."""
         self._moved: set[str] = set()
         """Services with changed tasks, since the last word on the progress of updates."""
-        self._progress_told = 0.0
+        self._progress_emitted = 0.0
         self._readers: set[_Reader] = set()
         self._woken = asyncio.Event()
         self._wake: Callable[[], None] = self._woken.set
@@ -76,7 +84,7 @@ class Pictures:
                     measuring = group.create_task(self._measure())
                     await self._follow()
                     measuring.cancel()
-                self._uses = {}
+                self._usages = {}
         finally:
             self._ended = True
             for reader in self._readers:
@@ -97,30 +105,30 @@ class Pictures:
 
     async def _follow(self) -> None:
         """While somebody reads."""
-        self._about, self._moved, self._progress_told = PictureMessage(), set(), 0.0
-        self._suspects, self._troubles = {service.id for service in self._store.view().all(Service)}, None
+        self._about, self._moved, self._progress_emitted = OverviewMessage(), set(), 0.0
+        self._suspects, self._problems = {service.id for service in self._store.view().all(Service)}, None
         async with self._store.watch(("nodes", "services", "tasks")) as watch:
             self._wake = watch.wake
             try:
                 while self._readers:
-                    self._tell_about()
-                    await self._tell_troubles()
+                    self._emit_header()
+                    await self._emit_problems()
                     if behind := [reader for reader in self._readers if not reader.begun]:
                         await self._begin(behind)
-                    self._tell_progress()
-                    await self._tell_changes(await watch.next(LOOK_S))
+                    self._emit_progress()
+                    await self._emit_changes(await watch.next(LOOK_S))
             finally:
                 self._wake = self._woken.set
 
-    def _tell_about(self) -> None:
-        now = PictureMessage(leader=self._leading(), silent=sorted(self._lookout.silent))
+    def _emit_header(self) -> None:
+        now = OverviewMessage(leader=self._leading(), silent=sorted(self._node_health.silent))
         if now != self._about:
             self._about = now
-            self._tell(now)
+            self._emit(now)
 
-    async def _tell_troubles(self) -> None:
+    async def _emit_problems(self) -> None:
         """All that is wrong, if that has changed. Services without a change are judged once."""
-        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Trouble]()
+        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Problem]()
         for part in _parts(sorted(self._suspects), SERVICES_AT_ONCE):
             for service_id in part:
                 service = view.get(Service, service_id)
@@ -129,41 +137,43 @@ class Pictures:
                 else:
                     found += of_service(view, service, now)
             await asyncio.sleep(0)
-        found = judge(view, [], self._sight(self._uses), now) + found
-        if found != self._troubles:
-            self._troubles = found
-            self._tell(PictureMessage(troubles=found))
+        found = judge(view, [], self._observations(self._usages), now) + found
+        if found != self._problems:
+            self._problems = found
+            self._emit(OverviewMessage(problems=found))
 
-    def _sight(self, uses: Uses) -> Sight:
-        return Sight(self._leading(), self._lookout.silent, uses, self._lookout.falls.times, self._split())
+    def _observations(self, usages: Usages) -> Observations:
+        return Observations(
+            self._leading(), self._node_health.silent, usages, self._node_health.down_history.times, self._split()
+        )
 
-    def troubles(self, uses: Uses) -> list[Trouble]:
+    def problems(self, usages: Usages) -> list[Problem]:
         """All that is wrong now; see `manager.overview.problems`."""
         view = self._store.view()
-        return judge(view, view.all(Service), self._sight(uses), self._store.clock.now_ns())
+        return judge(view, view.all(Service), self._observations(usages), self._store.clock.now_ns())
 
-    async def judge(self) -> list[Trouble]:
+    async def judge(self) -> list[Problem]:
         """As `troubles`, with the use of hosts from the leader."""
-        return self.troubles(await self._lookout.uses())
+        return self.problems(await self._node_health.usages())
 
     def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
         """See `manager.overview.problems.with_reason`."""
         view, now = self._store.view(), self._store.clock.now_ns()
         return [with_reason(view, task, now) for task in tasks]
 
-    def _tell_progress(self) -> None:
+    def _emit_progress(self) -> None:
         """The progress of updates, at most once in LOOK_S."""
-        if self._moved and self._store.clock.monotonic() - self._progress_told >= LOOK_S:
-            self._tell(updating(self._store.view(), self._moved))
-            self._moved, self._progress_told = set(), self._store.clock.monotonic()
+        if self._moved and self._store.clock.monotonic() - self._progress_emitted >= LOOK_S:
+            self._emit(updating(self._store.view(), self._moved))
+            self._moved, self._progress_emitted = set(), self._store.clock.monotonic()
 
-    async def _tell_changes(self, batch: Changes) -> None:
+    async def _emit_changes(self, batch: Changes) -> None:
         if batch.rescan:
             self._suspects = {service.id for service in self._store.view().all(Service)}
             for reader in self._readers:
                 reader.forget()
         elif batch.changes:
-            self._tell(changed(self._store.view(), batch.changes))
+            self._emit(changed(self._store.view(), batch.changes))
             moved = {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
             self._moved |= moved
             self._suspects |= moved | {each.id for each in batch.changes if each.table == "services"}
@@ -172,11 +182,13 @@ class Pictures:
     async def _measure(self) -> None:
         """The use of the nodes' hosts: asked for only while somebody reads."""
         while True:
-            found = await self._lookout.uses()
-            news = [use_mark(node_id, use) for node_id, use in found.items() if use != self._uses.get(node_id)]
-            self._uses = found
-            self._tell(PictureMessage(uses=news))
-            await asyncio.sleep(USE_S)
+            found = await self._node_health.usages()
+            news = [
+                usage_summary(node_id, usage) for node_id, usage in found.items() if usage != self._usages.get(node_id)
+            ]
+            self._usages = found
+            self._emit(OverviewMessage(usages=news))
+            await asyncio.sleep(USAGE_S)
 
     def _leading(self) -> str:
         raft_id = self._leader()
@@ -187,24 +199,24 @@ class Pictures:
         """The whole picture, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""
         view = self._store.view()
         tasks = [task for task in view.all(Task) if is_shown(task)]
-        first = PictureMessage(
+        first = OverviewMessage(
             begins=True,
             leader=self._about.leader,
             silent=self._about.silent,
-            nodes=[node_mark(node) for node in view.all(Node)],
-            services=[service_mark(view, service) for service in view.all(Service)],
-            uses=[use_mark(node_id, use) for node_id, use in self._uses.items()],
-            troubles=self._troubles or [],
+            nodes=[node_summary(node) for node in view.all(Node)],
+            services=[service_summary(view, service) for service in view.all(Service)],
+            usages=[usage_summary(node_id, usage) for node_id, usage in self._usages.items()],
+            problems=self._problems or [],
         )
         for reader in readers:
             reader.begun = True
-        self._tell(first, readers)
+        self._emit(first, readers)
         for part in _parts(tasks, TASKS_AT_ONCE):
-            self._tell(PictureMessage(tasks=[task_mark(view, task) for task in part]), readers)
+            self._emit(OverviewMessage(tasks=[task_summary(view, task) for task in part]), readers)
             await asyncio.sleep(0)
-        self._tell(PictureMessage(whole=True), readers)
+        self._emit(OverviewMessage(whole=True), readers)
 
-    def _tell(self, message: PictureMessage, readers: Iterable[_Reader] | None = None) -> None:
+    def _emit(self, message: OverviewMessage, readers: Iterable[_Reader] | None = None) -> None:
         data = _encode(message)
         if data != b"{}":
             for reader in self._readers if readers is None else readers:

@@ -19,11 +19,11 @@ import msgspec
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from base.clock import NS
-from base.diskerrors import NO_ROOM
+from base.diskerrors import NO_SPACE
 from manager.labels.definitions import STAY, VOLUMES
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
 from manager.spec import constraints
-from manager.spec.genericresources import Stock
+from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies, reservations
 
 FAILURES_MAX = 3
@@ -65,7 +65,7 @@ def decide(pending: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task
             infos[task.node_id].leave(task)
         elif task.status.state in _FAILED and now - task.status.timestamp < FAILURES_WITHIN_NS:
             # A full disk is no matter of luck: the next task would fail there, too.
-            count = FAILURES_MAX if NO_ROOM in task.status.err else 1
+            count = FAILURES_MAX if NO_SPACE in task.status.err else 1
             failures[task.service_id, task.spec_version, task.node_id] += count
     decisions: list[Decision] = []
     for group in _groups(pending):
@@ -81,7 +81,7 @@ def _info(node: Node) -> NodeInfo:
         memory_bytes=description.memory_bytes if description is not None else 0,
         tasks=0,
         service_tasks={},
-        stock=Stock(description.generic_resources if description is not None else ()),
+        generic_resources=GenericResourcePool(description.generic_resources if description is not None else ()),
     )
 
 
@@ -113,7 +113,7 @@ def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) ->
             decisions.append(Decision(task, "", checks.reason() + pinned))
             continue
         if wanted := reservations(task).generic_resources:
-            task = msgspec.structs.replace(task, generic_resources=info.stock.choose(wanted))
+            task = msgspec.structs.replace(task, generic_resources=info.generic_resources.choose(wanted))
         info.add(task)
         sites.taken()
         decisions.append(Decision(task, info.node.id))

@@ -7,12 +7,12 @@ from typing import Final
 
 import msgspec
 
-from api.types.levels import IPV6_LEVEL, JOBS_LEVEL, NODE_NETWORKS_LEVEL, PLACES_LEVEL, need
+from api.types.levels import IPV6_LEVEL, JOBS_LEVEL, LISTEN_ADDRESSES_LEVEL, NODE_NETWORKS_LEVEL, need
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.wire import publishing, runoptions
 from api.wire.architectures import architecture_of
 from manager.spec import constraints
-from manager.spec.genericresources import Stock
+from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
 from manager.store.tables import slot_key
 
@@ -35,7 +35,7 @@ class NodeInfo(msgspec.Struct):
     service_tasks: dict[str, int]
     ports: dict[Port, str] = msgspec.field(default_factory=dict)
     """Holders of the node's ports: empty for a task that is to stay, its slot for a task about to stop."""
-    stock: Stock = msgspec.field(default_factory=Stock)
+    generic_resources: GenericResourcePool = msgspec.field(default_factory=GenericResourcePool)
 
     def add(self, task: Task) -> None:
         """Count a present or future task of this node."""
@@ -43,7 +43,7 @@ class NodeInfo(msgspec.Struct):
         self.nano_cpus -= reserved.nano_cpus
         self.memory_bytes -= reserved.memory_bytes
         if task.generic_resources:
-            self.stock.take(task.generic_resources)
+            self.generic_resources.take(task.generic_resources)
         self.tasks += 1
         self.service_tasks[task.service_id] = self.service_tasks.get(task.service_id, 0) + 1
         if task.endpoint is not None and task.endpoint.ports:  # hardly any task has ports; there may be 100,000 tasks
@@ -52,7 +52,7 @@ class NodeInfo(msgspec.Struct):
     def leave(self, task: Task) -> None:
         """Count a stopping task. Ports and generic resources stay taken until the task has ended. The slot's next task
         may ask for the same ports if no other task holds these ports."""
-        self.stock.take(task.generic_resources)
+        self.generic_resources.take(task.generic_resources)
         slot = slot_key(task.service_id, task.slot, task.node_id)
         for port in host_ports(task):
             self.ports[port] = slot if self.ports.get(port, slot) == slot else ""
@@ -81,8 +81,8 @@ def _resources(task: Task) -> Callable[[NodeInfo], bool]:
     wanted = reservations(task)
 
     def check(info: NodeInfo) -> bool:
-        room = wanted.nano_cpus <= max(info.nano_cpus, 0) and wanted.memory_bytes <= max(info.memory_bytes, 0)
-        return room and info.stock.has(wanted.generic_resources)
+        has_capacity = wanted.nano_cpus <= max(info.nano_cpus, 0) and wanted.memory_bytes <= max(info.memory_bytes, 0)
+        return has_capacity and info.generic_resources.has(wanted.generic_resources)
 
     return check
 
@@ -97,10 +97,10 @@ def _release(task: Task) -> Callable[[NodeInfo], bool]:
     needed = max(need(task.spec).level, need(task.endpoint).level, JOBS_LEVEL if task.job_iteration is not None else 0)
     if task.node_networks:
         needed = max(needed, NODE_NETWORKS_LEVEL)
-    if any(len(place.addresses) > 1 for place in task.networks):
+    if any(len(attachment.addresses) > 1 for attachment in task.networks):
         needed = max(needed, IPV6_LEVEL)
     if task.host_ports and publishing.wanted(task.labels):
-        needed = max(needed, PLACES_LEVEL)
+        needed = max(needed, LISTEN_ADDRESSES_LEVEL)
 
     def check(info: NodeInfo) -> bool:
         return needed <= (info.node.description.level if info.node.description is not None else 0)
@@ -122,14 +122,16 @@ def _plugins(task: Task) -> Callable[[NodeInfo], bool]:
 
 
 def _options(task: Task) -> Callable[[NodeInfo], bool]:
-    asked = bool(runoptions.wanted(task.labels))
-    return lambda info: not asked or (info.node.description is not None and info.node.description.service_options)
+    requested = bool(runoptions.wanted(task.labels))
+    return lambda info: not requested or (info.node.description is not None and info.node.description.service_options)
 
 
-def _places(task: Task) -> Callable[[NodeInfo], bool]:
+def _listen_addresses(task: Task) -> Callable[[NodeInfo], bool]:
     """A port of mode host needs an address, so the node must have the label that names the address."""
-    places = publishing.wanted(task.labels) if task.host_ports else {}
-    named = {name for port in task.host_ports for name in publishing.node_labels(places.get(port.published_port, ""))}
+    addresses = publishing.wanted(task.labels) if task.host_ports else {}
+    named = {
+        name for port in task.host_ports for name in publishing.node_labels(addresses.get(port.published_port, ""))
+    }
     return lambda info: not named or any(info.node.spec.labels.get(name) for name in named)
 
 
@@ -171,7 +173,7 @@ PIPELINE: Final = (
         _release, lambda count: f"an older release, which does not know all of the service's fields, on {_nodes(count)}"
     ),
     Filter(_options, lambda count: f"options of {runoptions.PREFIX}* are not allowed on {_nodes(count)}"),
-    Filter(_places, lambda count: f"no label with an address for the published port on {_nodes(count)}"),
+    Filter(_listen_addresses, lambda count: f"no label with an address for the published port on {_nodes(count)}"),
     Filter(_plugins, lambda count: f"missing plugin on {_nodes(count)}"),
     Filter(_constraints, lambda count: f"scheduling constraints not satisfied on {_nodes(count)}"),
     Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),

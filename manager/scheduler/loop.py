@@ -16,7 +16,7 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.throttle import Pace
+from manager.throttle import Throttle
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -27,7 +27,7 @@ class Scheduler:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._pace = Pace()
+        self._throttle = Throttle()
         self._held = False
         """Whether some tasks wait for other services."""
 
@@ -45,8 +45,8 @@ class Scheduler:
         stale = True
         while stale:
             stale = False
-            await self._pace.rest()
-            with self._pace.work():
+            await self._throttle.rest()
+            with self._throttle.work():
                 view = self._store.view()
                 nodes = {node.id: node for node in view.all(Node)}
                 decisions = self._decisions(view, nodes)

@@ -7,7 +7,7 @@ from typing import Final
 from api.errors import InvalidArgument
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.swarm import NetworkSpec
-from api.wire.esp import OVERHEAD_BYTES, asked_for
+from api.wire.esp import OVERHEAD_BYTES, is_requested
 
 BETWEEN_HOSTS: Final = 1500
 VXLAN_BYTES: Final = 50
@@ -19,7 +19,7 @@ def inner_mtu(spec: NetworkSpec) -> int:
     headers of VXLAN and ESP need room there. ESP pads to four bytes."""
     options = spec.driver_configuration.options
     mtu = int(options.get(OPTION_MTU, BETWEEN_HOSTS)) - VXLAN_BYTES
-    return (mtu - OVERHEAD_BYTES) // 4 * 4 if asked_for(options) else mtu
+    return (mtu - OVERHEAD_BYTES) // 4 * 4 if is_requested(options) else mtu
 
 
 def chosen_vni(spec: NetworkSpec) -> int:

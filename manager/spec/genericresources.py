@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from api.types.genericresource import GenericResource, counted, named
 
 
-class Stock:
+class GenericResourcePool:
     """The free resources. Tasks ask for names, or for a number of a kind. If the node has named resources of the kind,
     they get names for a number, too."""
 
@@ -32,10 +32,10 @@ class Stock:
         """The names that are left beside those asked for; None if the node lacks one of these."""
         left = {kind: list(names) for kind, names in self._names.items()}
         for each in wanted:
-            if (asked := each.named_resource_spec) is not None:
-                if asked.value not in left.get(asked.kind, ()):
+            if (requested := each.named_resource_spec) is not None:
+                if requested.value not in left.get(requested.kind, ()):
                     return None
-                left[asked.kind].remove(asked.value)
+                left[requested.kind].remove(requested.value)
         return left
 
     def choose(self, wanted: Iterable[GenericResource]) -> list[GenericResource]:

@@ -35,19 +35,19 @@ def six(spec: NetworkSpec) -> list[IPAMPool]:
 
 def check(spec: NetworkSpec) -> None:
     """Raises InvalidArgument, NotSupported for impossible wishes."""
-    wishes = six(spec)
+    requests = six(spec)
     if not spec.ipv6:
-        if wishes:
-            raise InvalidArgument(f"IPAM.Config: the subnet {wishes[0].subnet} needs EnableIPv6")
+        if requests:
+            raise InvalidArgument(f"IPAM.Config: the subnet {requests[0].subnet} needs EnableIPv6")
         return
     if spec.ingress:
         raise NotSupported("EnableIPv6: the ingress network is IPv4 alone")
-    if len(wishes) > 1:
+    if len(requests) > 1:
         raise NotSupported("IPAM.Config: more than one IPv6 subnet is not supported")
     if (mtu := inner_mtu(spec)) < MTU_MIN:
         raise InvalidArgument(f"invalid {OPTION_MTU}: it leaves {mtu} bytes to containers, and IPv6 needs {MTU_MIN}")
-    for wish in wishes:
-        subnet = make_subnet6(wish.subnet, wish.gateway, wish.range, wish.auxiliary)
+    for pool in requests:
+        subnet = make_subnet6(pool.subnet, pool.gateway, pool.range, pool.auxiliary)
         if subnet.range.prefixlen > PAIRED_PREFIX_MAX:
             raise NotSupported(
                 f"IPAM.Config: {subnet.range} is too small: on a swarm's network an IPv6 address ends in the IPv4 one, "
@@ -58,7 +58,7 @@ def check(spec: NetworkSpec) -> None:
 def check_free(spec: NetworkSpec, networks: Iterable[SwarmNetwork]) -> None:
     """Raises Forbidden for a subnet that overlaps with another network's."""
     taken = _taken(networks)
-    if any(IPv6Network(wish.subnet).overlaps(other) for wish in six(spec) for other in taken):
+    if any(IPv6Network(pool.subnet).overlaps(other) for pool in six(spec) for other in taken):
         raise Forbidden("invalid pool request: Pool overlaps with other one on this address space")
 
 
@@ -67,10 +67,10 @@ def allocate(network: SwarmNetwork, others: Iterable[SwarmNetwork]) -> IPAMPool 
     Raises InvalidArgument, Unavailable."""
     if not network.spec.ipv6:
         return None
-    wish = next(iter(six(network.spec)), IPAMPool())
-    chosen = wish.subnet or str(choose_local(sha256(network.id.encode()).hexdigest(), _taken(others)))
-    subnet = make_subnet6(chosen, wish.gateway, wish.range, wish.auxiliary)
-    return msgspec.structs.replace(wish, subnet=str(subnet.network), gateway=str(subnet.gateway))
+    pool = next(iter(six(network.spec)), IPAMPool())
+    chosen = pool.subnet or str(choose_local(sha256(network.id.encode()).hexdigest(), _taken(others)))
+    subnet = make_subnet6(chosen, pool.gateway, pool.range, pool.auxiliary)
+    return msgspec.structs.replace(pool, subnet=str(subnet.network), gateway=str(subnet.gateway))
 
 
 def _taken(networks: Iterable[SwarmNetwork]) -> list[IPv6Network]:

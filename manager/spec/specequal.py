@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.types.swarm import BindOptions, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
 
 
-def alike(one: TaskSpec, other: TaskSpec) -> bool:
+def specs_equal(one: TaskSpec, other: TaskSpec) -> bool:
     return one == other or _written_out(one) == _written_out(other)
 
 

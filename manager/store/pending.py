@@ -14,7 +14,7 @@ from manager.store.memory import Change, Decided, Memory, Rows, Tables
 from manager.store.view import View
 
 
-class RowsAhead(Rows):
+class PendingRows(Rows):
     """The changing objects of a table, over the applied objects."""
 
     def __init__(self, applied: Rows) -> None:
@@ -54,11 +54,11 @@ class RowsAhead(Rows):
         super().delete(item_id)
 
 
-class Ahead(Tables):
+class PendingView(Tables):
     """All tables, with all proposals on their way. A proposal is performed here only for a look before its application:
     most writers are alone."""
 
-    rows: dict[str, RowsAhead]
+    rows: dict[str, PendingRows]
 
     def __init__(self, memory: Memory) -> None:
         super().__init__({})
@@ -68,7 +68,7 @@ class Ahead(Tables):
     def clear(self) -> None:
         """No proposal is on its way any more, or the applied state was replaced."""
         self.index, self.time = self._memory.index, self._memory.time
-        self.rows = {name: RowsAhead(rows) for name, rows in self._memory.rows.items()}
+        self.rows = {name: PendingRows(rows) for name, rows in self._memory.rows.items()}
         self._proposed: dict[int, Decided] = {}
         self._performed: dict[int, list[Change]] = {}
         self._latest: dict[tuple[str, str], int] = {}

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from api import errors
 from base.clock import Clock
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
-from manager.store.pending import Ahead
+from manager.store.pending import PendingView
 from manager.store.proposer import Applied, Proposer
 from manager.store.tables import TABLE_OF, StoreObject, encode
 from manager.store.transitions import Component
@@ -70,7 +70,7 @@ class Store:
         self._memory = Memory()
         self._hub = WatchHub()
         self._proposer: Proposer | None = None
-        self._ahead = Ahead(self._memory)
+        self._pending_view = PendingView(self._memory)
         self._own: dict[int, tuple[bytes, Decided]] = {}
         """By index, our own proposals: committed unchanged, they need no decoding."""
         self._last: asyncio.Future[Applied] | None = None
@@ -89,7 +89,7 @@ class Store:
         if transaction is None or own != data:
             transaction = decided(data)
         outcome = self._memory.apply(index, transaction)
-        self._ahead.applied(index)
+        self._pending_view.applied(index)
         if isinstance(outcome, list):
             self._hub.publish(outcome)
         return outcome
@@ -100,7 +100,7 @@ class Store:
     def restore(self, index: int, data: bytes) -> None:
         self._memory.restore(index, data)
         self._own.clear()
-        self._ahead.clear()
+        self._pending_view.clear()
         self._hub.rescan()
 
     # --- the loops' side ----------------------------------------------------------------------------------------
@@ -131,9 +131,9 @@ class Store:
         after it.
         """
         if self._last is not None and self._last.done() and self._last.exception() is not None:
-            self._ahead.clear()
+            self._pending_view.clear()
             self._last = None
-        batch = Batch(self._ahead.look(), self._clock.now_ns())
+        batch = Batch(self._pending_view.look(), self._clock.now_ns())
         try:
             value = change(batch)
             data = _encoded(component, batch)
@@ -148,7 +148,7 @@ class Store:
         index, self._last = self._proposer.submit(data)
         transaction = Decided(component, batch.now, batch.decoded)
         self._own[index] = data, transaction
-        self._ahead.propose(index, transaction)
+        self._pending_view.propose(index, transaction)
         applied = await asyncio.shield(self._last)
         _raise_rejection(applied.result)
         return value

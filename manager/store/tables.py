@@ -7,10 +7,10 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from api.types.objects import Cluster, Guest, Node, Service, SwarmNetwork, Task
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
 
-StoreObject: TypeAlias = Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Guest
+StoreObject: TypeAlias = Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Attachment
 
 
 class Table(msgspec.Struct, frozen=True):
@@ -56,9 +56,11 @@ NETWORKS: Final = Table(
 )
 SECRETS: Final = Table("secrets", Secret, {"name": _lower_name}, _lower_name, level=1)
 CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name, level=1)
-GUESTS: Final = Table("guests", Guest, {"node": lambda guest: guest.node_id}, level=1)
+ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id}, level=1)
 
-TABLES: Final = {table.name: table for table in (CLUSTERS, NODES, SERVICES, TASKS, NETWORKS, SECRETS, CONFIGS, GUESTS)}
+TABLES: Final = {
+    table.name: table for table in (CLUSTERS, NODES, SERVICES, TASKS, NETWORKS, SECRETS, CONFIGS, ATTACHMENTS)
+}
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}
 
 encode: Final = msgspec.msgpack.Encoder().encode

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from api.types.objects import Cluster, Guest, Node, Service, SwarmNetwork, Task, TaskState
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 
-T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Guest)
+T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment)
 
 
 class View:
@@ -55,14 +55,14 @@ class View:
     def network_named(self, name: str) -> SwarmNetwork | None:
         return next(self._tables.rows["networks"].find("name", name), None)
 
-    def payload(self, kind: Kind, item_id: str) -> Secret | Config | None:
+    def dependency(self, kind: Kind, item_id: str) -> Secret | Config | None:
         item: Secret | Config | None = self._tables.rows[f"{kind}s"].get(item_id)
         return item
 
-    def payloads(self, kind: Kind) -> list[Secret | Config]:
+    def dependencies(self, kind: Kind) -> list[Secret | Config]:
         return self._tables.rows[f"{kind}s"].all()
 
-    def payload_named(self, kind: Kind, name: str) -> Secret | Config | None:
+    def dependency_named(self, kind: Kind, name: str) -> Secret | Config | None:
         return next(self._tables.rows[f"{kind}s"].find("name", name.lower()), None)
 
     def tasks_of_service(self, service_id: str) -> list[Task]:
@@ -71,7 +71,7 @@ class View:
     def tasks_on_node(self, node_id: str) -> list[Task]:
         return list(self._tables.rows["tasks"].find("node", node_id))
 
-    def guests_on_node(self, node_id: str) -> list[Guest]:
+    def attachments_on_node(self, node_id: str) -> list[Attachment]:
         return list(self._tables.rows["guests"].find("node", node_id))
 
     def tasks_of_slot(self, service_id: str, slot: int, node_id: str = "") -> list[Task]:

@@ -68,14 +68,14 @@ class Campaign:
     def step(self, message: Message) -> None:
         raft = self._raft
         if isinstance(message, PreVoteReply) and self.pre:
-            self._answer(message.sender, message.granted and message.term == raft.term + 1)
+            self._on_response(message.sender, message.granted and message.term == raft.term + 1)
         elif isinstance(message, VoteReply) and not self.pre:
-            self._answer(message.sender, message.granted)
+            self._on_response(message.sender, message.granted)
         elif isinstance(message, Append | Heartbeat | InstallSnapshot):
             raft.become_follower(raft.term, message.sender)
             raft.role.step(message)
 
-    def _answer(self, voter: int, granted: bool) -> None:
+    def _on_response(self, voter: int, granted: bool) -> None:
         (self._votes if granted else self._refused).add(voter)
         self._count()
 

@@ -17,7 +17,7 @@ from raft.core.messages import (
 )
 
 
-class Following:
+class Follower:
     def __init__(self, raft: Member, leader: int) -> None:
         self._raft = raft
         self.leader = leader

@@ -109,7 +109,7 @@ class Leadership:
             if progress.needs_append(self._raft.log.last):
                 self._send_append(message.sender, even_empty=True)
             self._reads.acknowledged(message.sender, message.read)
-            self._answer_reads()
+            self._respond_to_reads()
         elif isinstance(message, ReadIndex):
             self.read_index(message.sender, message.context)
 
@@ -274,9 +274,9 @@ class Leadership:
             return
         self._reads.add(requester, context, log.commit)
         self._send_heartbeats()
-        self._answer_reads()
+        self._respond_to_reads()
 
-    def _answer_reads(self) -> None:
+    def _respond_to_reads(self) -> None:
         for requester, context, index in self._reads.confirmed(self._raft.membership.voters):
             if requester == self._raft.id:
                 self._raft.read_ready(context, index)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from random import Random
 
 
-class Acting(Protocol):
+class Role(Protocol):
     """A role."""
 
     leader: int
@@ -31,7 +31,7 @@ class Acting(Protocol):
 class Member(ABC):
     """Its identity, term, vote and log (`raft.py` has the rest)."""
 
-    role: Acting
+    role: Role
 
     def __init__(self, *, raft_id: int, limits: Limits, rng: Random, stored: Stored) -> None:
         self.id = raft_id

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raft.core.candidate import Campaign
-from raft.core.follower import Following
+from raft.core.follower import Follower
 from raft.core.leader import Leadership
 from raft.core.limits import Limits
 from raft.core.member import Member
@@ -58,9 +58,9 @@ class Raft(Member):
         self._early: list[Message] = []
         self._after: list[Message] = []
         self._reads: list[ReadState] = []
-        self._told: SoftState | None = None
+        self._notified: SoftState | None = None
         self._outstanding = False
-        self.role: Following | Campaign | Leadership = Following(self, NOBODY)
+        self.role: Follower | Campaign | Leadership = Follower(self, NOBODY)
         self.claims = RemovalClaims(self)
         self.former = FormerMembers(self)
 
@@ -118,7 +118,7 @@ class Raft(Member):
 
     def connection_lost(self, peer: int) -> None:
         """The connection to `peer` broke. If the peer leads, its lease is over and the next pre-vote is near."""
-        if isinstance(self.role, Following):
+        if isinstance(self.role, Follower):
             self.role.connection_lost(peer)
 
     def report_unreachable(self, peer: int) -> None:
@@ -142,7 +142,7 @@ class Raft(Member):
             self._older_term(message)
             return
         if isinstance(message, PreVote | Vote):
-            self._answer_vote(message)
+            self._respond_to_vote(message)
         else:
             self.role.step(message)
 
@@ -187,7 +187,7 @@ class Raft(Member):
         elif isinstance(message, Vote):
             self.send(VoteReply(to=message.sender, sender=self.id, term=self.term, granted=False))
 
-    def _answer_vote(self, message: PreVote | Vote) -> None:
+    def _respond_to_vote(self, message: PreVote | Vote) -> None:
         """Thesis §3.4, §3.6.1, §9.6. Learners and strangers answer too: they may have missed their own promotion to
         voters."""
         new_enough = self.log.no_newer_than(message.last_index, message.last_term)
@@ -213,7 +213,7 @@ class Raft(Member):
 
     def become_follower(self, term: int, leader: int) -> None:
         self._enter_term(term)
-        self.role = Following(self, leader)
+        self.role = Follower(self, leader)
 
     def campaign(self, *, pre: bool, transfer: bool = False) -> None:
         if not pre:
@@ -258,9 +258,9 @@ class Raft(Member):
             self._after
             or self._reads
             or self.log.has_unstable()
-            or self.log.handed < self.log.commit
+            or self.log.secret_paths < self.log.commit
             or self._state_to_save() is not None
-            or self.soft_state() != self._told
+            or self.soft_state() != self._notified
         )
 
     def _state_to_save(self) -> HardState | None:
@@ -271,7 +271,7 @@ class Raft(Member):
 
     def soft_state(self) -> SoftState:
         """Role, leader and term as of now."""
-        names = {Following: Role.FOLLOWER, Leadership: Role.LEADER}
+        names = {Follower: Role.FOLLOWER, Leadership: Role.LEADER}
         if isinstance(self.role, Campaign):
             role = Role.PRE_CANDIDATE if self.role.pre else Role.CANDIDATE
         else:
@@ -284,8 +284,8 @@ class Raft(Member):
         self._outstanding = True
         hard_state = self._state_to_save()
         snapshot, entries = self.log.take_unstable()
-        soft, told = self.soft_state(), self._told
-        self._told = soft
+        soft, reported = self.soft_state(), self._notified
+        self._notified = soft
         messages, self._after = tuple(self._after), []
         reads, self._reads = tuple(self._reads), []
         return Ready(
@@ -295,7 +295,7 @@ class Raft(Member):
             messages=messages,
             committed=self.log.take_committed(self.limits.apply_entries_max),
             reads=reads,
-            soft_state=soft if soft != told else None,
+            soft_state=soft if soft != reported else None,
         )
 
     def advance(self) -> None:

@@ -19,11 +19,11 @@ _ID_BYTES, _NONCE_BYTES = 4, 12
 
 
 class Sealer(Protocol):
-    """`place` is authenticated with the data: a record moved elsewhere does not open."""
+    """`position` is authenticated with the data: a record moved elsewhere does not open."""
 
-    def seal(self, data: bytes, place: bytes) -> bytes: ...
+    def seal(self, data: bytes, position: bytes) -> bytes: ...
 
-    def open(self, sealed: bytes, place: bytes) -> bytes:
+    def open(self, sealed: bytes, position: bytes) -> bytes:
         """Raises StorageCorrupt if no known key opens the record."""
         ...
 
@@ -31,10 +31,10 @@ class Sealer(Protocol):
 class Plain:
     """No encryption: for tests of the layers above."""
 
-    def seal(self, data: bytes, place: bytes) -> bytes:
+    def seal(self, data: bytes, position: bytes) -> bytes:
         return data
 
-    def open(self, sealed: bytes, place: bytes) -> bytes:
+    def open(self, sealed: bytes, position: bytes) -> bytes:
         return sealed
 
 
@@ -55,19 +55,19 @@ class KeyRing:
         self._ciphers[number] = AESGCM(key)
         self._current = number
 
-    def seal(self, data: bytes, place: bytes) -> bytes:
+    def seal(self, data: bytes, position: bytes) -> bytes:
         number = self._current
         nonce = os.urandom(_NONCE_BYTES)
-        return number.to_bytes(_ID_BYTES, "big") + nonce + self._ciphers[number].encrypt(nonce, data, place)
+        return number.to_bytes(_ID_BYTES, "big") + nonce + self._ciphers[number].encrypt(nonce, data, position)
 
-    def open(self, sealed: bytes, place: bytes) -> bytes:
+    def open(self, sealed: bytes, position: bytes) -> bytes:
         number = int.from_bytes(sealed[:_ID_BYTES], "big")
         nonce, ciphertext = sealed[_ID_BYTES : _ID_BYTES + _NONCE_BYTES], sealed[_ID_BYTES + _NONCE_BYTES :]
         cipher = self._ciphers.get(number)
         if cipher is None or len(nonce) < _NONCE_BYTES:
             raise StorageCorrupt(f"the raft log is sealed with key {number}, which this node does not have")
         try:
-            data = cipher.decrypt(nonce, ciphertext, place)
+            data = cipher.decrypt(nonce, ciphertext, position)
         except InvalidTag:
             raise StorageCorrupt(f"a record of the raft log does not open with key {number}") from None
         self.opened.add(number)

@@ -20,7 +20,7 @@ _FIELDS = struct.Struct("<QQQQ")
 _SUM_BYTES = 8
 
 
-class Mark(NamedTuple):
+class HighWaterMark(NamedTuple):
     """The mark of a member's log."""
 
     raft_id: int
@@ -30,14 +30,14 @@ class Mark(NamedTuple):
     commit: int
 
 
-class MarkFile:
+class HighWaterFile:
     """`raft.db-mark`."""
 
     def __init__(self, log: Path) -> None:
         self._path = log.with_name(log.name + SUFFIX)
         self._file: int | None = None
 
-    def read(self) -> Mark | None:
+    def read(self) -> HighWaterMark | None:
         """None for a missing mark, or half a mark after a power loss."""
         try:
             content = self._path.read_bytes()
@@ -46,9 +46,9 @@ class MarkFile:
         fields, checksum = content[: _FIELDS.size], content[_FIELDS.size :]
         if len(fields) != _FIELDS.size or checksum != _sum(fields):
             return None
-        return Mark(*_FIELDS.unpack(fields))
+        return HighWaterMark(*_FIELDS.unpack(fields))
 
-    def write(self, mark: Mark) -> None:
+    def write(self, mark: HighWaterMark) -> None:
         """A failing write of the mark is no reason to refuse the log's transaction: then less is noticed."""
         fields = _FIELDS.pack(*mark)
         with suppress(OSError):
@@ -64,8 +64,8 @@ class MarkFile:
 
 def mark_as_rolled_back(log: Path) -> None:
     """Make the log count as older than it was, also after a restart: the mark names no member."""
-    with closing(MarkFile(log)) as file:
-        file.write(Mark(raft_id=0, writes=0, term=0, commit=0))
+    with closing(HighWaterFile(log)) as file:
+        file.write(HighWaterMark(raft_id=0, writes=0, term=0, commit=0))
 
 
 def _sum(fields: bytes) -> bytes:

@@ -22,7 +22,7 @@ import msgspec
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored
 from raft.errors import StorageCorrupt
 from raft.storage.encryption import Plain, Sealer
-from raft.storage.highwater import Mark, MarkFile
+from raft.storage.highwater import HighWaterFile, HighWaterMark
 
 T = TypeVar("T")
 FORMAT = 2
@@ -53,7 +53,7 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
     release."""
 
 
-def _place(index: int, term: int, kind: int) -> bytes:
+def _position(index: int, term: int, kind: int) -> bytes:
     return b"%d %d %d" % (index, term, kind)
 
 
@@ -76,7 +76,7 @@ class SqliteStorage:
         """
         self.path = path
         self._sealer = sealer or Plain()
-        self._mark_file = MarkFile(path)
+        self._mark_file = HighWaterFile(path)
         self._mark = self._mark_file.read()
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
@@ -169,13 +169,13 @@ class SqliteStorage:
     def _insert(self, entries: tuple[Entry, ...]) -> None:
         """In a single statement: each statement gives Python's lock away, and waits for a busy event loop to get it
         back."""
-        places = ", ".join(["(?, ?, ?, ?, ?)"] * len(entries))
+        placeholders = ", ".join(["(?, ?, ?, ?, ?)"] * len(entries))
         values = [*chain.from_iterable(map(self._row, entries))]
-        self._db.execute(f"INSERT INTO entries VALUES {places}", values).close()
+        self._db.execute(f"INSERT INTO entries VALUES {placeholders}", values).close()
 
     def _row(self, entry: Entry) -> tuple[int, int, int, bytes, bytes]:
         index, term, kind = entry.index, entry.term, int(entry.kind)
-        data = self._sealer.seal(entry.data, _place(index, term, kind))
+        data = self._sealer.seal(entry.data, _position(index, term, kind))
         return index, term, kind, data, _sum(index, term, kind, data)
 
     def _keep_old(self, count: int) -> None:
@@ -223,7 +223,7 @@ class SqliteStorage:
                 self._db.execute("ROLLBACK").close()
             raise
         self._state = state = self._next_state
-        self._mark = Mark(state.raft_id, state.writes, state.hard_state.term, state.hard_state.commit)
+        self._mark = HighWaterMark(state.raft_id, state.writes, state.hard_state.term, state.hard_state.commit)
         self._mark_file.write(self._mark)
 
     @contextmanager
@@ -267,6 +267,6 @@ class SqliteStorage:
                     raise StorageCorrupt(f"{self.path}: raft entry {expected} is missing")
                 if _sum(index, term, kind, data) != checksum or kind not in set(EntryKind):
                     raise StorageCorrupt(f"{self.path}: raft entry {index} fails its checksum")
-                yield Entry(index, term, EntryKind(kind), self._sealer.open(data, _place(index, term, kind)))
+                yield Entry(index, term, EntryKind(kind), self._sealer.open(data, _position(index, term, kind)))
         if expected != state.last_index:
             raise StorageCorrupt(f"{self.path}: raft entry {expected + 1} is missing")

@@ -135,15 +135,15 @@ class GrpcTransport:
             self.learn(message.sender, addr)
         return self._events
 
-    def answers_elsewhere(self, peer: int, addr: str) -> bool:
+    def responds_elsewhere(self, peer: int, addr: str) -> bool:
         """Whether a member that is said to be at `addr` is alive at another, its recorded address."""
         if peer == self._raft_id:
             return addr != self._own_addr
-        return self._presence.answers_elsewhere(peer, addr, self._peers.get(peer), time.monotonic())
+        return self._presence.responds_elsewhere(peer, addr, self._peers.get(peer), time.monotonic())
 
     def learn(self, peer: int, addr: str) -> None:
         """A member tells its address; the caller has checked its right to speak for this id."""
-        if addr == self.address(peer) or self.answers_elsewhere(peer, addr):
+        if addr == self.address(peer) or self.responds_elsewhere(peer, addr):
             return
         if addr == self._peers.get(peer):
             del self._hints[peer]

@@ -12,7 +12,7 @@ class Presence:
     def __init__(self) -> None:
         self._heard: dict[int, tuple[str, float]] = {}
 
-    def answers_elsewhere(self, peer: int, addr: str, recorded: str | None, now: float) -> bool:
+    def responds_elsewhere(self, peer: int, addr: str, recorded: str | None, now: float) -> bool:
         """Whether a member that is said to be at `addr` is alive at another address, the recorded one."""
         heard = self._heard.get(peer)
         return heard is not None and heard[0] == recorded != addr and now - heard[1] < PRESENT_S
@@ -21,4 +21,4 @@ class Presence:
         """Note a message from `addr`. False if it comes from a clone."""
         if addr == recorded:
             self._heard[peer] = (addr, now)
-        return not self.answers_elsewhere(peer, addr, recorded, now)
+        return not self.responds_elsewhere(peer, addr, recorded, now)

@@ -37,7 +37,7 @@ def look() -> dict[str, Any]:
         "execs": _names(RUN / "x"),
         "ports": _ports("ip"),
         "ports to IPv6": _ports("ip6"),
-        "relayed ports": _relayed(),
+        "relayed ports": _proxied(),
         "processes": _processes(),
     }
 
@@ -58,7 +58,7 @@ def _ports(family: str) -> list[int]:
     return sorted(key for each in maps if each["name"] == "tcp_any" for key, _ in each.get("elem", []))
 
 
-def _relayed() -> list[int]:
+def _proxied() -> list[int]:
     """Ports that are held or relayed on all IPv6 addresses."""
     rows = (line.split() for line in Path("/proc/net/tcp6").read_text().splitlines()[1:])
     return sorted({int(row[1][33:], 16) for row in rows if row[1].startswith("0" * 32) and row[3] == "0A"})

@@ -14,7 +14,7 @@ SLEEP = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 SERVE = ("busybox", "sh", "-c", "echo from-db >/index.html; trap 'exit 0' TERM; httpd -f -p 80 -h / & wait")
 
 
-class Guest:
+class Attachment:
     """A running container on the network."""
 
     def __init__(self, engine: Today, name: str) -> None:
@@ -39,7 +39,7 @@ def test_containers_of_all_hosts_meet_on_an_attachable_overlay(swarm_lab: Lab) -
     w1.ok("run", "-d", "--name", "db", "--restart", "always", *published, *SERVE)
     w2.ok("run", "-d", "--name", "late", *SLEEP)
     w2.ok("network", "connect", "shared", "late")
-    late = Guest(w2, "late")
+    late = Attachment(w2, "late")
     for url in ("db", "store.shared", "web/cgi-bin/who"):
         late.wait_for(url)
     assert "from-db" in m1.ok(

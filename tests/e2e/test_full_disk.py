@@ -22,7 +22,7 @@ from tests.e2e.test_crashes import settled
 
 ONE_OF = range(2, 41) if os.environ.get("SHOAL_LONG") else (2, 5, 7)
 DATA = "/var/lib/shoal"
-NO_ROOM = "no space left on /var/lib/shoal"
+NO_SPACE = "no space left on /var/lib/shoal"
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,7 @@ def test_a_full_disk(host: Lab) -> None:
     until(lambda: docker.state("again")["Pid"] not in (0, first), timeout_s=10, what="the policy to start it again")
     assert docker.run("exec", "kept", "sh", "-c", "echo heard; exit 3").out == "heard\n"
     for wish in ("run busybox", "commit kept more", "network create more", "volume create more"):
-        assert NO_ROOM in docker.bad(*wish.split()).err
+        assert NO_SPACE in docker.bad(*wish.split()).err
     there = {"stopped": "exited", "killed": "exited", "paused": "paused", "kept": "running", "again": "running"}
     assert states(docker) == there
 
@@ -113,7 +113,7 @@ class Patient(Driver):
 
     def _ask(self, method: str, path: str, body: dict[str, object] | None, status: int) -> Answer:
         answer = self.docker.http(method, f"/v1.24{path}", body)
-        if answer.status == 500 and NO_ROOM in answer.value["message"]:
+        if answer.status == 500 and NO_SPACE in answer.value["message"]:
             return self._ask(method, path, body, status)
         assert answer.status == status, f"{method} {path}: {answer.status} {answer.body!r}"
         return answer

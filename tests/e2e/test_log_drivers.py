@@ -15,7 +15,9 @@ from tests.e2e.log_receivers import TCP_PORT, UDP_PORT, Receiver, rsyslog, small
 GELF_PORT, FLUENTD_PORT = 12201, 24224
 SPEAK = "echo hello world; sleep 0.2; echo trouble >&2; printf 'no end'"
 COUNT = "n=0; while [ $n -lt %d ]; do n=$((n+1)); echo $n; sleep 0.01; done"
-GATE = COUNT + "; until [ -e /go ]; do sleep 0.05; done; while [ $n -lt %d ]; do n=$((n+1)); echo $n; sleep 0.01; done"
+INGRESS_SANDBOX = (
+    COUNT + "; until [ -e /go ]; do sleep 0.05; done; while [ $n -lt %d ]; do n=$((n+1)); echo $n; sleep 0.01; done"
+)
 """Quiet in between. Without acknowledgements, what a receiver has and did not look at dies with it: only its absence is
 a test of us."""
 
@@ -67,7 +69,7 @@ def test_syslog_reaches_a_real_rsyslogd(single: Lab, docker: Docker, tmp_path: P
 def test_no_line_is_lost_when_the_daemon_or_the_receiver_is_killed(single: Lab, docker: Docker, tmp_path: Path) -> None:
     with rsyslog(single, tmp_path) as receiver:
         options = {"driver": "syslog", "syslog_address": f"tcp://127.0.0.1:{TCP_PORT}", "tag": "count"}
-        run(docker, "count", GATE % (300, 400), **options)
+        run(docker, "count", INGRESS_SANDBOX % (300, 400), **options)
         until(lambda: len(numbers(receiver, "text")) > 20, timeout_s=15, what="the first lines")
         single.kill("m1")
         time.sleep(1)  # lines of a time without daemon
@@ -109,7 +111,7 @@ def test_gelf(single: Lab, docker: Docker, tmp_path: Path) -> None:
         text = "".join(found["short_message"] for found in udp.received()[2:])
         assert text == "no end" + " ".join(map(str, range(1, 4001))) + " ", "the long line came whole"
 
-        run(docker, "stream", GATE % (100, 200), driver="gelf", gelf_address=f"tcp://127.0.0.1:{GELF_PORT}")
+        run(docker, "stream", INGRESS_SANDBOX % (100, 200), driver="gelf", gelf_address=f"tcp://127.0.0.1:{GELF_PORT}")
         counted(tcp, "short_message", 100)
         absent(docker, "stream", tcp)
         counted(tcp, "short_message", 200)
@@ -118,7 +120,7 @@ def test_gelf(single: Lab, docker: Docker, tmp_path: Path) -> None:
 @pytest.mark.parametrize("ack", ["true", "false"])
 def test_fluentd(single: Lab, docker: Docker, tmp_path: Path, ack: str) -> None:
     with small(single, tmp_path, "fluentd", FLUENTD_PORT) as receiver:
-        script = COUNT % 150 if ack == "true" else GATE % (100, 150)
+        script = COUNT % 150 if ack == "true" else INGRESS_SANDBOX % (100, 150)
         run(docker, "flow", f"echo begin; echo trouble >&2; {script}", "-e", "COLOR=red", driver="fluentd",
             fluentd_address=f"127.0.0.1:{FLUENTD_PORT}", fluentd_request_ack=ack, env="COLOR", tag="{{.Name}}",
             fluentd_retry_wait="200ms")  # fmt: skip

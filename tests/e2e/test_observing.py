@@ -68,14 +68,18 @@ def test_each_manager_tells_of_all_that_changes(three: Lab) -> None:
     data = b64encode(b"x").decode()
     network = post(three, "/networks/create", {"Name": "seen-net", "Driver": "overlay"})["Id"]
     payload = {"Name": "seen", "Data": data}
-    payloads = {kind: post(three, f"/{kind}/create", payload)["ID"] for kind in ("secrets", "configs")}
+    dependencies = {kind: post(three, f"/{kind}/create", payload)["ID"] for kind in ("secrets", "configs")}
     task = {"ContainerSpec": {"Image": "busybox:latest"}}
     spec = {"Name": "seen-web", "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 0}}}
     service = post(three, "/services/create", spec)["ID"]
     cli(three).ok("service", "scale", "seen-web=1")
     cli(three).ok("node", "update", "--availability", "pause", "w1")
     cli(three).ok("node", "update", "--availability", "active", "w1")
-    for path in (f"services/{service}", f"networks/{network}", *(f"{kind}/{ref}" for kind, ref in payloads.items())):
+    for path in (
+        f"services/{service}",
+        f"networks/{network}",
+        *(f"{kind}/{ref}" for kind, ref in dependencies.items()),
+    ):
         assert cli(three).http("DELETE", f"/v1.44/{path}").status < 300
 
     kinds = ("service", "network", "secret", "config")

@@ -53,7 +53,7 @@ class Users:
             self.kill_container: 14,
             self.drain: 2,
             self.harm: 2,
-            self.mend: 4,
+            self.repair: 4,
         }
         (kind,) = self.rng.choices(list(kinds), list(kinds.values()))
         kind()
@@ -112,7 +112,7 @@ class Users:
             self.off = self.rng.choice(HOSTS)
             self.rng.choice([self.lab.kill, self.lab.power_off])(self.off)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         if self.off:
             self.lab.start(self.off)
             self.off = ""
@@ -163,7 +163,7 @@ def test_random_users_and_faults_leave_what_was_asked_for(swarm_lab: Lab) -> Non
     for number in range(rounds(1, 200)):
         for _ in range(OPERATIONS):
             users.operation()
-        users.mend()
+        users.repair()
         users.available("w1", "active")
         swarm.wait_ready(swarm_lab, len(HOSTS))
         wanted = Counter({(name, edition): replicas for name, (edition, replicas) in users.wanted.items() if replicas})

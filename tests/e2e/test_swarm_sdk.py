@@ -59,7 +59,7 @@ def test_every_call(lab: Lab, manager: sdk.DockerClient, worker: sdk.DockerClien
     addresses = {name: host.address for name, host in lab.state().hosts.items()}
     _found(manager, addresses["m1"])
     _joined(manager, worker, addresses)
-    secret, config = _payloads(manager)
+    secret, config = _dependencies(manager)
     _services(manager, secret, config)
     manager.secrets.get(secret["ID"]).remove()
     assert manager.api.remove_config(config["ID"]) is True
@@ -113,7 +113,7 @@ def _drained_from_the_start(manager: sdk.DockerClient, worker: sdk.DockerClient,
     assert worker.swarm.leave() is True
 
 
-def _payloads(manager: sdk.DockerClient) -> tuple[dict[str, str], dict[str, str]]:
+def _dependencies(manager: sdk.DockerClient) -> tuple[dict[str, str], dict[str, str]]:
     secret = manager.api.create_secret("key", b"hunter2", labels={"a": "b"})
     config = manager.api.create_config("conf", b"open", labels={"a": "b"})
     assert manager.secrets.create(name="other", data=b"x").name == "other"

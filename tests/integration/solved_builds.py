@@ -25,9 +25,9 @@ from daemon.config.settings import Config
 from daemon.engine import Engine
 from tests.unit.registry.server import RegistryServer
 from worker.engine.builder.client import Step
-from worker.engine.registry.interfaces import Shelf
+from worker.engine.registry.interfaces import ContentStore
 from worker.engine.remotecache.exporter import CacheExporter
-from worker.engine.remotecache.manifest import Noted
+from worker.engine.remotecache.manifest import InlineCache
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 SECRET = "hardly-guessed"
@@ -130,7 +130,7 @@ class Local:
 
     def __init__(self, home: Path) -> None:
         self._home = home
-        self.noted: Noted | None = None
+        self.noted: InlineCache | None = None
         self.steps: list[Told] = []
         self.warnings: list[str] = []
         self.asked: list[tuple[str, Sequence[str], Sequence[str]]] = []
@@ -165,10 +165,10 @@ class Local:
     async def login(self, registry: str) -> AuthConfig | None:
         return None
 
-    def caches(self, directory: str) -> Shelf:
+    def caches(self, directory: str) -> ContentStore:
         raise NotFound(f"no caches in {directory}")
 
-    def layout(self, directory: str) -> Shelf:
+    def layout(self, directory: str) -> ContentStore:
         raise NotFound(f"no images in {directory}")
 
 

@@ -14,25 +14,25 @@ SCRIPT = """
 import asyncio, os, sys
 from pathlib import Path
 from base.offload import Pool
-from worker.engine.containers.rootfs.secrets import HandedFile, Handing
+from worker.engine.containers.rootfs.secrets import SecretFile, SecretMounts
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.remap import NOT_REMAPPED
 from worker.engine.syscalls import mounts
 
 async def files(container_id):
-    return [HandedFile("/run/secrets/a", b"hi", 7, 8, 0o440), HandedFile("/b", b"", mode=0o755)]
+    return [SecretFile("/run/secrets/a", b"hi", 7, 8, 0o440), SecretFile("/b", b"", mode=0o755)]
 
 async def main(root):
     layout = Layout(root / "lib", root / "run")
     (root / "run" / "other").mkdir(parents=True)
-    handing = Handing(layout, Pool("test", 1), lambda record: NOT_REMAPPED)
+    handing = SecretMounts(layout, Pool("test", 1), lambda record: NOT_REMAPPED)
     handing.source = files
     record = lambda *places: ContainerRecord(
-        id="c1", name="c", created_ns=0, image_id="", config=None, host_config=None, path="", handed=list(places)
+        id="c1", name="c", created_ns=0, image_id="", config=None, host_config=None, path="", secret_paths=list(places)
     )
     async with handing.laid_out(record()) as none:
-        assert none == [] and not layout.handed.exists()
+        assert none == [] and not layout.secrets.exists()
     async with handing.laid_out(record("/run/secrets/a", "/b")) as found:
         sources = [Path(mount.source) for mount in found]
         assert [mount.target for mount in found] == ["/run/secrets/a", "/b"]
@@ -43,15 +43,15 @@ async def main(root):
         bound = root / "bound"
         bound.touch()
         mounts.bind(sources[0], bound)
-    assert not os.listdir(layout.handed)
+    assert not os.listdir(layout.secrets)
     assert bound.read_bytes() == b"hi", "who has it keeps it"
     for name in ("left", "by-a-crash"):
-        (layout.handed / name).mkdir()
-    mounts.mount("ramfs", layout.handed / "left", "ramfs")
-    (layout.handed / "left" / "0").touch()
+        (layout.secrets / name).mkdir()
+    mounts.mount("ramfs", layout.secrets / "left", "ramfs")
+    (layout.secrets / "left" / "0").touch()
     await handing.sweep()
     assert os.listdir(root / "run") == ["other", "handed"] or os.listdir(root / "run") == ["handed", "other"]
-    assert not os.listdir(layout.handed)
+    assert not os.listdir(layout.secrets)
 
 asyncio.run(main(Path(sys.argv[1])))
 """

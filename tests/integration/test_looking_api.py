@@ -289,8 +289,8 @@ def test_stats(api: Api) -> None:
         assert cpu["system_cpu_usage"] > usage["total_usage"]
         assert cpu["throttling_data"]["periods"] >= cpu["throttling_data"]["throttled_periods"] > 0
         assert cpu["throttling_data"]["throttled_time"] > 0
-    spent = second["cpu_stats"]["cpu_usage"]["total_usage"] - first["cpu_stats"]["cpu_usage"]["total_usage"]
-    assert 0 < spent < 1e9 * 0.6  # a fifth of a CPU for about a second
+    counters = second["cpu_stats"]["cpu_usage"]["total_usage"] - first["cpu_stats"]["cpu_usage"]["total_usage"]
+    assert 0 < counters < 1e9 * 0.6  # a fifth of a CPU for about a second
     assert api("GET", "/containers/nobody/stats").status == 404
     api.create("idle")
     assert api("GET", "/containers/idle/stats", stream="0").value["cpu_stats"]["cpu_usage"]["total_usage"] == 0

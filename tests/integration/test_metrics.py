@@ -23,7 +23,7 @@ def api() -> Iterator[Api]:
         yield found
 
 
-def figures(api: Api) -> dict[str, float]:
+def metrics(api: Api) -> dict[str, float]:
     """By name and labels, as the text has them."""
     enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", READ]
     text = subprocess.run(enter, capture_output=True, text=True, check=True, env={"no_proxy": "*"}).stdout
@@ -32,10 +32,10 @@ def figures(api: Api) -> dict[str, float]:
 
 
 def test_containers_and_what_they_use_are_counted(api: Api) -> None:
-    before = figures(api)
+    before = metrics(api)
     busy = api.run("busy", "sh", "-c", "while :; do :; done")
     api.create("idle")
-    now = figures(api)
+    now = metrics(api)
     states = "engine_daemon_container_states_containers"
     assert now[f'{states}{{state="running"}}'] == before[f'{states}{{state="running"}}'] + 1
     assert now[f'{states}{{state="stopped"}}'] == before[f'{states}{{state="stopped"}}'] + 1
@@ -49,17 +49,17 @@ def test_containers_and_what_they_use_are_counted(api: Api) -> None:
 
 
 def test_starts_checks_networks_pulls_and_builds_are_timed(api: Api) -> None:
-    before = figures(api)
+    before = metrics(api)
     api.run("checked", Healthcheck={"Test": ["CMD", "false"], "Interval": 50_000_000, "Retries": 1})
     assert api("POST", "/images/create", fromImage="127.0.0.1:1/none", tag="1").status >= 400
     dockerfile = context("FROM busybox\nRUN true\n", {})
     assert b"Successfully built" in api("POST", "/build", dockerfile).body
     deadline = time.monotonic() + 20
-    while not (now := figures(api))["engine_daemon_health_checks_failed_total"]:
+    while not (now := metrics(api))["engine_daemon_health_checks_failed_total"]:
         assert time.monotonic() < deadline
         time.sleep(0.1)
     api.ok("DELETE", "/containers/checked", force=1)
-    now = figures(api)
+    now = metrics(api)
 
     def more(name: str) -> float:
         return now[name] - before[name]
@@ -77,13 +77,13 @@ def test_a_manager_tells_of_its_swarm(api: Api) -> None:
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1", "Spec": often})
     spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Args": ["sleep", "9"]}}}
     api.ok("POST", "/services/create", spec | {"Mode": {"Replicated": {"Replicas": 0}}})
-    now = figures(api)
+    now = metrics(api)
     assert (now["swarm_node_manager"], now["swarm_manager_leader"]) == (1, 1)
     assert now['swarm_manager_nodes{state="ready"}'] == now["swarm_manager_services_total"] == 1
     assert now["shoal_store_index"] > 0
 
     def of_this_node() -> list[float]:
-        return [value for name, value in figures(api).items() if name.startswith("shoal_node_")]
+        return [value for name, value in metrics(api).items() if name.startswith("shoal_node_")]
 
     deadline = time.monotonic() + 20
     while not (told := of_this_node()):

@@ -20,12 +20,12 @@ from worker.engine.database.records import Records
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.dns import files
-from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.model import GATEWAY_NETWORK, OPTION_ICC, SANDBOXES, SandboxRecord
 from worker.engine.networks.overlay.overlays import Overlays
-from worker.engine.networks.sandbox.netns import Plumbing
+from worker.engine.networks.sandbox.netns import SandboxKernel
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root
@@ -35,13 +35,13 @@ HERE = "192.168.0.1"
 ON_OVERLAY = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.3"))
 
 START = [
-    (Plumbing, "make_namespace"),
+    (SandboxKernel, "make_namespace"),
     (Records, "write"),
     (Overlays, "join"),
-    (Plumbing, "join"),
-    (Plumbing, "publish"),
+    (SandboxKernel, "join"),
+    (SandboxKernel, "publish"),
     (Overlays, "settle"),
-    (Answering, "serve"),
+    (EmbeddedResolver, "serve"),
     (files, "write_files"),
 ]
 """The steps that can fail. Ports that can't be reserved are in `test_networks`."""
@@ -97,7 +97,7 @@ def kernel() -> tuple[object, ...]:
 
 async def everything(networks: NetworkController, root: Path, heard: Heard) -> dict[str, Any]:
     """All that a container's place on networks consists of, and all that others hear of it."""
-    catalog, book = networks._catalog, networks._book
+    catalog, sandboxes = networks._catalog, networks._sandbox_store
     await networks._leaving.over()
     records = Records(root / "engine.db")
     await records.open()
@@ -108,13 +108,13 @@ async def everything(networks: NetworkController, root: Path, heard: Heard) -> d
     return {
         "addresses": {name: sorted(subnet.used) for name, subnet in catalog.subnets.items()},
         "host": kernel(),
-        "containers": [netns.call(Path(sandbox.netns), kernel) for sandbox in book.all()],
+        "containers": [netns.call(Path(sandbox.netns), kernel) for sandbox in sandboxes.all()],
         "namespaces": {path.name for path in (root / "run/netns").glob("*")},
         "records": stored,
-        "book": dict(book.by_container()),
-        "names": copy.deepcopy((book.names._forward, book.names._backward)),
+        "book": dict(sandboxes.by_container()),
+        "names": copy.deepcopy((sandboxes.names._forward, sandboxes.names._backward)),
         "balanced": set(networks._overlays._clients),
-        "files": {path: path.read_text() for path in sorted(root.glob("web/*")) if book.all()},
+        "files": {path: path.read_text() for path in sorted(root.glob("web/*")) if sandboxes.all()},
         "events": list(heard.all),
     }
 

@@ -10,21 +10,21 @@ import pytest
 
 from lab.wait import until
 from worker.engine.plugins import roots
-from worker.engine.plugins.plan import Place
+from worker.engine.plugins.plan import PluginPaths
 from worker.engine.syscalls import mountns, mounts
 
 pytestmark = pytest.mark.root
 
 
 @pytest.fixture(params=[False, True], ids=["plain", "behind a link"])
-def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
+def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[PluginPaths]:
     real = tmp_path / "real"
     real.mkdir()
     root = real
     if request.param:
         root = tmp_path / "link"
         root.symlink_to(real)
-    place = Place(root / "home", root / "sockets")
+    place = PluginPaths(root / "home", root / "sockets")
     yield place
     roots.take_down(place)
 
@@ -37,7 +37,7 @@ def layer(tmp_path: Path) -> Path:
     return path
 
 
-def test_made_once_and_taken_down(place: Place, layer: Path) -> None:
+def test_made_once_and_taken_down(place: PluginPaths, layer: Path) -> None:
     for _ in range(2):
         roots.prepare(place, [layer], propagated=True)
     assert roots.mounts_below(place.home) == [place.merged, place.propagated]
@@ -56,7 +56,7 @@ def test_made_once_and_taken_down(place: Place, layer: Path) -> None:
     assert (place.merged / "written").read_text() == "x", "what it wrote stays"
 
 
-def test_removal_does_not_walk_into_what_is_mounted(place: Place, layer: Path, tmp_path: Path) -> None:
+def test_removal_does_not_walk_into_what_is_mounted(place: PluginPaths, layer: Path, tmp_path: Path) -> None:
     roots.prepare(place, [layer], propagated=True)
     roots.clear_sockets(place)
     precious = tmp_path / "precious"
@@ -72,7 +72,7 @@ def test_removal_does_not_walk_into_what_is_mounted(place: Place, layer: Path, t
     roots.remove(place)
 
 
-def test_an_old_socket_answers_to_nobody(place: Place) -> None:
+def test_an_old_socket_answers_to_nobody(place: PluginPaths) -> None:
     roots.clear_sockets(place)
     (place.sockets / "old.sock").touch()
     roots.clear_sockets(place)

@@ -19,7 +19,7 @@ import pytest
 
 from lab.wait import until
 from worker.engine.networks.proxy import client as program
-from worker.engine.networks.proxy.client import Relays
+from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.header import header
 from worker.engine.networks.proxy.table import Entry
 
@@ -37,7 +37,7 @@ class Bench:
         self.directory = directory
         self.stack = ExitStack()
         self.ended = asyncio.Event()
-        self.relays = Relays(directory, self.ended.set)
+        self.relays = ProxyClient(directory, self.ended.set)
         self.listener = self.stack.enter_context(socket.create_server(("0.0.0.0", 0), backlog=0))
         self.port: int = self.listener.getsockname()[1]
         self.to = 0
@@ -178,7 +178,7 @@ async def test_one_that_died_while_no_daemon_was_there_is_cleared_away(bench: Be
     await bench.relays.close()
     os.kill(pid, signal.SIGKILL)
     await asyncio.to_thread(until, lambda: not _lives(pid), timeout_s=15, what="its end")
-    bench.relays = Relays(bench.directory, bench.ended.set)
+    bench.relays = ProxyClient(bench.directory, bench.ended.set)
     assert await bench.relays.find() == {}
     assert list(bench.directory.iterdir()) == []
 
@@ -219,7 +219,7 @@ async def test_the_next_daemon_takes_it_over_or_lets_it_end(bench: Bench, monkey
         other_taken.close()
         if not same:
             monkeypatch.setattr(program, "version", lambda: "newer")
-        bench.relays = Relays(bench.directory, bench.ended.set)
+        bench.relays = ProxyClient(bench.directory, bench.ended.set)
         found = await bench.relays.find()
         bench.listener = bench.stack.enter_context(found[bench.port])
         assert bench.pid == first
@@ -254,7 +254,7 @@ async def test_without_descriptors_it_waits_and_does_not_spin(bench: Bench) -> N
 
 
 async def test_a_silent_relay_is_killed_and_replaced(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(program, "ANSWER_S", 0.3)
+    monkeypatch.setattr(program, "RESPONSE_S", 0.3)
     bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     stopped = bench.pid

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from worker.engine.runtime import memfd
-from worker.engine.runtime.cgroupwarmup import GracePeriod, own_procs
+from worker.engine.runtime.cgroupwarmup import CgroupWarmup, own_procs
 
 pytestmark = pytest.mark.root
 
@@ -60,7 +60,7 @@ def test_a_script_is_used_as_it_is(tmp_path: Path) -> None:
 
 async def test_the_grace_period_leaves_the_daemon_in_its_cgroup() -> None:
     before = Path("/proc/self/cgroup").read_text()
-    grace = GracePeriod()
+    grace = CgroupWarmup()
     await asyncio.gather(grace.run(), grace.run())
     await grace.run()
     assert Path("/proc/self/cgroup").read_text() == before
@@ -71,7 +71,7 @@ async def test_without_a_cgroup_to_write_to_nothing_happens(tmp_path: Path) -> N
     membership = tmp_path / "cgroup"
     membership.write_text("5:freezer:/somewhere\n0::/else\n")
     assert own_procs(membership, tmp_path) is None
-    grace = GracePeriod(tmp_path, membership)
+    grace = CgroupWarmup(tmp_path, membership)
     await grace.run()
     grace.close()
 

@@ -17,7 +17,7 @@ import pytest
 
 from lab.paths import tool
 from tests.integration.shoald import Api, running
-from tests.integration.test_metrics import figures
+from tests.integration.test_metrics import metrics
 from tests.integration.test_page import VISIT, key_link
 
 pytestmark = pytest.mark.root
@@ -90,7 +90,7 @@ def without_rights(pid: int) -> None:
     assert rights(int(now["PPid"]))["Uid"] == "0"
 
 
-def visit(api: Api) -> str:
+def tunnel(api: Api) -> str:
     """The id of the engine that the page shows."""
     enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", VISIT, key_link(api)]
     return str(json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)["ID"])
@@ -101,10 +101,10 @@ def test_the_page(api: Api) -> None:
     socket = on_port(api, PAGE)
     server = waited(lambda: holders(api, socket))
     without_rights(server)
-    assert visit(api) == identity
+    assert tunnel(api) == identity
     assert os.readlink(f"/proc/{server}/ns/net") != os.readlink(f"/proc/{api.pid}/ns/net"), "it can connect to others"
     os.kill(server, signal.SIGKILL)
-    assert visit(api) == identity
+    assert tunnel(api) == identity
     without_rights(waited(lambda: holders(api, socket), other=server))
 
 
@@ -147,9 +147,9 @@ def test_metrics(api: Api) -> None:
     socket = on_port(api, METRICS)
     server = waited(lambda: holders(api, socket))
     without_rights(server)
-    assert figures(api)["shoal_images"] == 1
+    assert metrics(api)["shoal_images"] == 1
     os.kill(server, signal.SIGKILL)
-    assert figures(api)["shoal_images"] == 1
+    assert metrics(api)["shoal_images"] == 1
     without_rights(waited(lambda: holders(api, socket), other=server))
 
 

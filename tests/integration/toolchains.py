@@ -97,7 +97,7 @@ def gcc(api: Api) -> None:
     make(api, "gcc", everything | libraries(*programs))
 
 
-def stand_ins(api: Api) -> None:
+def docker_paths(api: Api) -> None:
     """Each under the name of the image that has the real one."""
     cargo = ("ENV CARGO_HOME=/usr/local/cargo",)
     make(api, "golang:1.22", {"/usr/local/bin/go": STAND_INS / "go"})
@@ -115,4 +115,4 @@ def make_all(api: Api) -> None:
     node(api)
     if has_gcc():
         gcc(api)
-    stand_ins(api)
+    docker_paths(api)

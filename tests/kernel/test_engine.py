@@ -81,9 +81,9 @@ def test_statistics_are_true(api: Api) -> None:
     after = api.ok("GET", f"/containers/{container}/stats", stream=0)
     assert after["memory_stats"]["limit"] == 200 * MIB
     assert after["pids_stats"]["current"] >= 1
-    spent = after["cpu_stats"]["cpu_usage"]["total_usage"] - before["cpu_stats"]["cpu_usage"]["total_usage"]
+    counters = after["cpu_stats"]["cpu_usage"]["total_usage"] - before["cpu_stats"]["cpu_usage"]["total_usage"]
     passed = after["cpu_stats"]["system_cpu_usage"] - before["cpu_stats"]["system_cpu_usage"]
-    assert 0.2 < spent / passed * after["cpu_stats"].get("online_cpus", 2) < 1.3
+    assert 0.2 < counters / passed * after["cpu_stats"].get("online_cpus", 2) < 1.3
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 

@@ -98,6 +98,6 @@ def table(rows: Iterable[tuple[str, float, Impact]]) -> str:
     lines = [f"{'fault':<46}{'duration':>9}{'requests':>10}{'failed':>8}{'outage':>9}  errors"]
     for name, duration_s, cost in rows:
         errors = ", ".join(f"{count} {error}" for error, count in cost.errors.most_common())
-        figures = f"{duration_s:>7.0f} s{cost.requests:>10}{cost.failed:>8}{cost.outage_s:>7.1f} s"
-        lines.append(f"{name:<46}{figures}  {errors}".rstrip())
+        metrics = f"{duration_s:>7.0f} s{cost.requests:>10}{cost.failed:>8}{cost.outage_s:>7.1f} s"
+        lines.append(f"{name:<46}{metrics}  {errors}".rstrip())
     return "\n".join(lines)

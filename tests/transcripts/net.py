@@ -47,7 +47,7 @@ class Core:
     def compact(self, keep: int) -> None:
         """Take a snapshot of what is applied."""
         log = self.raft.log
-        index = log.handed
+        index = log.secret_paths
         snapshot = Snapshot(
             index=index, term=log.term(index) or 0, membership=log.history.at(index), data=b"state@%d" % index
         )

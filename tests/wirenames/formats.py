@@ -13,7 +13,7 @@ from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
-from base.diskerrors import NO_ROOM
+from base.diskerrors import NO_SPACE
 from ca import autolock, certificates, tls
 from daemon.commands import COMMANDS, backup
 from daemon.commands.doctor.findings import Finding
@@ -62,9 +62,9 @@ ENGINE_TABLES = {
 }
 FILES_AND_MESSAGES = {
     "backup": backup.Backup,
-    "build cache mount": cachemounts.About,
-    "dns query": lookup.Asked,
-    "dns response": lookup.Found,
+    "build cache mount": cachemounts.CacheMountInfo,
+    "dns query": lookup.LookupRequest,
+    "dns response": lookup.LookupResponse,
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,
@@ -76,7 +76,7 @@ FILES_AND_MESSAGES = {
     "raft membership": Membership,
     "raft snapshot": sqlite.Snapshot,
     "raft state": sqlite._State,
-    "record copies mark": mirror.Mark,
+    "record copies mark": mirror.MirrorPosition,
     "record copy": mirror._File,
     "records not written": spool._File,
     "records recovery": recovery.Recovery,
@@ -84,7 +84,7 @@ FILES_AND_MESSAGES = {
     "store component": Component,
     "store snapshot": memory.Snapshot,
     "store transaction": memory.Transaction,
-    "ui request": ui.Asked,
+    "ui request": ui.ApiRequest,
     "ui response": ui.Head,
     "vault": autolock._File,
 }
@@ -94,15 +94,15 @@ CONSTANTS = {
     "certificate names": (certificates.RENEW_UNIT, tls.MANAGER_NAME),
     "engine database own record": (file._OWN, file._SEQUENCE),
     "errors after which a forwarded operation is retried": forward._NOTHING_DONE,
-    "full disk in task errors": NO_ROOM,
-    "ingress sandbox": networks.GATE,
+    "full disk in task errors": NO_SPACE,
+    "ingress sandbox": networks.INGRESS_SANDBOX,
     "monitor command line": zygote_link.SCRIPT.name,  # a new daemon recognizes old monitors by it
     "monitor frame header": (frames.HEADER.format, frames.SIZE.format),
     "monitor pid files": mountns.MONITORS,
     "raft key wrapping": (raftkeys.PLAIN, raftkeys.LOCKED),
     "raft mark": (highwater.SUFFIX, highwater._FIELDS.format),
     "raft snapshot record": sqlite.SNAPSHOT,
-    "recovery file": recovery._SHEET,
+    "recovery file": recovery._MIRROR_FILE,
     "recovery reasons": (recovery.DAMAGED, recovery.MISSING, recovery.EMPTY, recovery.OLDER),
     "vault magic": (autolock.MARK, autolock.PREFIX),
 }

@@ -18,7 +18,7 @@ from api.errors import ShoalError, Unavailable
 from api.rpc.methods import Method, Req, Resp
 from api.types.dispatch import ManagerPeer, SessionMessage
 from api.types.objects import NodeDescription, TaskStatus
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 from base.clock import Clock
 from base.logsetup import add_context
 from worker.agent.clockskew import ClockSeen
@@ -27,7 +27,7 @@ from worker.agent.managers import Search, dismissed, identity_holder, leader_hin
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
-from worker.agent.tunnels import Visited
+from worker.agent.tunnels import TunnelClient
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ class Agent:
         clock: Clock,
         rng: random.Random,
         heard: Callable[[SessionMessage], None] = lambda message: None,
-        use: Callable[[], NodeUse | None] = lambda: None,
+        usage: Callable[[], NodeUsage | None] = lambda: None,
         spare: Path | None = None,
         check: SessionCheck | None = None,
     ) -> None:
@@ -60,7 +60,7 @@ class Agent:
             connect: a channel to a manager with this node's identity (`ca.tls.channel`).
             directory: where worker.db is kept (`<data-root>/swarm`).
             heard: told of every session message; the daemon watches role and root certificate.
-            use: what this host uses now (`worker.agent.hoststats`).
+            usage: what this host uses now (`worker.agent.hoststats`).
             spare: a directory on another disk, for what a full disk refuses.
             check: called before a session message takes effect, with the dispatcher's address and, for the first
                 message, the managers known so far. Raises a ShoalError to end the session.
@@ -71,17 +71,17 @@ class Agent:
         self._connect = connect
         self._rng = rng
         self._heard_by = heard
-        self._use = use
+        self._usage = usage
         self._check = check
         self._storage = AgentStorage(directory, spare)
         self._clock = clock
         self._tasks = TaskManager(self._storage, engine, clock)
-        self._visited = Visited(connect, engine.reach)
+        self._tunnel_client = TunnelClient(connect, engine.reach)
         self._peers: list[ManagerPeer] = []
         self._peers_changed = asyncio.Event()
         self._session: Session | None = None
         self._restart = asyncio.Event()
-        self.trouble = ""
+        self.problem = ""
         """Why the last session ended, or did not begin; empty while one lives."""
         self.identity_holder = ""
         """The address of another host that runs as this node, if a dispatcher has said so since the last session."""
@@ -115,9 +115,9 @@ class Agent:
                 if self._session is not None and self._session.session_id:
                     return await self._session.ask(method, request)
             except Unavailable as error:
-                self.trouble = self.trouble or error.message
+                self.problem = self.problem or error.message
             if loop.time() >= deadline:
-                raise Unavailable(f"no manager of the swarm answers: {self.trouble or 'there is no session'}")
+                raise Unavailable(f"no manager of the swarm answers: {self.problem or 'there is no session'}")
             await asyncio.sleep(ASK_PAUSE_S)
 
     def reconnect(self) -> None:
@@ -142,7 +142,7 @@ class Agent:
                 group.create_task(self._save_managers())
                 group.create_task(self._stay_connected())
         finally:
-            await self._visited.close()
+            await self._tunnel_client.close()
             await self._tasks.close()
             await self._storage.close()
 
@@ -161,7 +161,7 @@ class Agent:
                 if dismissed(error):
                     await self._tasks.retire_all()
                 _log_end(addr, error, again=logged.get(addr) == error.message)
-                logged[addr] = self.trouble = error.message
+                logged[addr] = self.problem = error.message
                 self.identity_holder = identity_holder(error) or self.identity_holder
             if pause_s := search.pause_s():
                 await asyncio.sleep(pause_s)
@@ -180,15 +180,15 @@ class Agent:
                 await self._check(addr, message, [] if session.session_id else self._peers)
             self._heard(message)
 
-        session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._use)
+        session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._usage)
         self._session = session
         self._restart.clear()
-        told = self._description()
+        description = self._description()
         try:
             async with asyncio.TaskGroup() as group:
                 restart = group.create_task(self._restart.wait())
-                changed = group.create_task(self._changed(told))
-                talk = group.create_task(_ended(session, told, previous))
+                changed = group.create_task(self._changed(description))
+                talk = group.create_task(_ended(session, description, previous))
                 await asyncio.wait((restart, changed, talk), return_when=asyncio.FIRST_COMPLETED)
                 for each in (restart, changed, talk):
                     each.cancel()
@@ -197,14 +197,14 @@ class Agent:
             self._session = None
             await channel.close(None)
 
-    async def _changed(self, told: NodeDescription) -> None:
+    async def _changed(self, description: NodeDescription) -> None:
         """Wait until the node's description differs from the session's."""
-        while self._description() == told:
+        while self._description() == description:
             await asyncio.sleep(DESCRIBE_S)
 
     def _heard(self, message: SessionMessage) -> None:
-        self.trouble = self.identity_holder = ""
-        self._visited.heard(message.visits)
+        self.problem = self.identity_holder = ""
+        self._tunnel_client.heard(message.tunnels)
         if message.managers and message.managers != self._peers:
             self._peers = message.managers
             self._peers_changed.set()

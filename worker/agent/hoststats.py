@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
 BETWEEN_TICKS = 50
@@ -17,23 +17,23 @@ COUNTED = 8
 """Later columns are parts of the first columns."""
 
 
-class HostUse:
+class HostStats:
     """Each call tells the use since the call before."""
 
     def __init__(self, directory: Path) -> None:
         """`directory`: on the measured disk."""
         self._directory = directory
         self._ticks = ticks(STAT.read_text())
-        self._last: NodeUse | None = None
+        self._last: NodeUsage | None = None
 
-    def __call__(self) -> NodeUse | None:
+    def __call__(self) -> NodeUsage | None:
         """None until there are two readings to compare."""
         now = ticks(STAT.read_text())
         if now[1] - self._ticks[1] < BETWEEN_TICKS:
             return self._last
         used, size = disk(self._directory)
         memory = memory_used(MEMINFO.read_text())
-        self._last = NodeUse(cpu=busy(self._ticks, now), memory_bytes=memory, disk_bytes=used, disk_size=size)
+        self._last = NodeUsage(cpu=busy(self._ticks, now), memory_bytes=memory, disk_bytes=used, disk_size=size)
         self._ticks = now
         return self._last
 

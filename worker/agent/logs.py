@@ -29,22 +29,22 @@ Outbox = asyncio.Queue[LogPiece | None]
 """None marks the end."""
 
 
-class LogTeller:
+class LogPublisher:
     """The orders of a session."""
 
     def __init__(self, channel: grpc.aio.Channel, tasks: TaskManager) -> None:
         self._channel = channel
         self._tasks = tasks
         self._owner = TaskOwner("logs")
-        self._orders: dict[str, asyncio.Task[None]] = {}
+        self._requests: dict[str, asyncio.Task[None]] = {}
 
     def heard(self, session_id: str, orders: Iterable[LogsOrder]) -> None:
         """`orders` are all present orders: new orders begin, missing orders end."""
         wanted = {order.id: order for order in orders}
-        for order_id in self._orders.keys() - wanted.keys():
-            self._orders.pop(order_id).cancel()
-        for order_id in wanted.keys() - self._orders.keys():
-            self._orders[order_id] = self._owner.spawn(self._carry_out(session_id, wanted[order_id]), name=order_id)
+        for order_id in self._requests.keys() - wanted.keys():
+            self._requests.pop(order_id).cancel()
+        for order_id in wanted.keys() - self._requests.keys():
+            self._requests[order_id] = self._owner.spawn(self._carry_out(session_id, wanted[order_id]), name=order_id)
 
     async def close(self) -> None:
         await self._owner.close()

@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from api.errors import Forbidden, ShoalError
-from api.rpc.errors import Silent
+from api.rpc.errors import NoResponse
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,
@@ -49,7 +49,7 @@ class Search:
         if had_session and now - self._began > SESSION_SETTLED_S:
             self._failures = 0
         self._failures += 1
-        if isinstance(error, Silent):
+        if isinstance(error, NoResponse):
             self._silent[self._tried] = now
         self._leader = self._to_follow(leader_hint(error.message), now) if error is not None else ""
 

@@ -10,7 +10,7 @@ import grpc
 
 from api.errors import NotFound, ShoalError, Unavailable
 from api.rpc.client import Exchange
-from api.rpc.errors import Silent
+from api.rpc.errors import NoResponse
 from api.rpc.swarm_methods import DISPATCHER_HEARTBEAT
 from api.types.dispatch import HeartbeatRequest
 from worker.agent.managers import leader_hint
@@ -36,7 +36,7 @@ async def _probe(addr: str, connect: Connect) -> str | None:
     except NotFound:
         pass
     except Unavailable as error:
-        return None if isinstance(error, Silent) else leader_hint(error.message)
+        return None if isinstance(error, NoResponse) else leader_hint(error.message)
     except (ShoalError, asyncio.InvalidStateError):
         return None
     finally:

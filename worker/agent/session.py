@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError, Unavailable
 from api.rpc.client import Exchange, call, call_stream
-from api.rpc.errors import Silent
+from api.rpc.errors import NoResponse
 from api.rpc.methods import Method, Req, Resp
 from api.rpc.swarm_methods import (
     DISPATCHER_ASSIGNMENTS,
@@ -36,13 +36,13 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
 )
 from api.types.objects import NodeDescription
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 from base.clock import NS, Clock
 from worker.agent.clockskew import ClockSeen, compared
 from worker.agent.limits import CALL_S, HEARTBEAT_EARLY, HEARTBEAT_MIN_S, HEARTBEAT_S, SESSION_START_S
-from worker.agent.logs import LogTeller
+from worker.agent.logs import LogPublisher
 from worker.agent.tasks import TaskManager
-from worker.agent.taskstats import TaskUses
+from worker.agent.taskstats import TaskStats
 
 log = logging.getLogger(__name__)
 
@@ -59,25 +59,25 @@ class Session:
         heard: Heard,
         rng: random.Random,
         clock: Clock,
-        use: Callable[[], NodeUse | None],
+        usage: Callable[[], NodeUsage | None],
     ) -> None:
         """
         Args:
             heard: gets every message of the session stream (managers, role, root); may raise to end the session.
-            use: the host's present use, shown by the managers.
+            usage: the host's present use, shown by the managers.
         """
         self._channel = channel
         self._tasks = tasks
         self._heard = heard
         self._rng = rng
         self._clock = clock
-        self._use = use
-        self._task_uses = TaskUses(tasks.spent, clock)
+        self._usage = usage
+        self._task_usage = TaskStats(tasks.counters, clock)
         self._measured: frozenset[str] = frozenset()
         """Services whose tasks' use the managers want to know."""
         self.clock: ClockSeen | None = None
         """How ours stands to the manager's."""
-        self._logs = LogTeller(channel, tasks)
+        self._logs = LogPublisher(channel, tasks)
         self._started = asyncio.Event()
         self._period_s = HEARTBEAT_S
         self._applied_index = 0
@@ -119,19 +119,19 @@ class Session:
         with closing(Exchange(self._channel, DISPATCHER_HEARTBEAT)) as heartbeats:
             while True:
                 self._acknowledge.clear()
-                uses = await self._task_uses.since(self._tasks.pids(self._measured)) if self._measured else {}
+                usages = await self._task_usage.since(self._tasks.pids(self._measured)) if self._measured else {}
                 sent_ns = self._clock.now_ns()
                 request = HeartbeatRequest(
                     session_id=self.session_id,
                     applied_index=self._applied_index,
                     now_ns=sent_ns,
-                    use=self._use(),
-                    tasks=uses,
+                    use=self._usage(),
+                    tasks=usages,
                 )
-                answer = await heartbeats.call(request, timeout=CALL_S)
-                self.clock = compared(sent_ns, self._clock.now_ns(), answer.now_ns)
-                self._set_period(answer.period_ns)
-                self._measured = frozenset(answer.measure)
+                response = await heartbeats.call(request, timeout=CALL_S)
+                self.clock = compared(sent_ns, self._clock.now_ns(), response.now_ns)
+                self._set_period(response.period_ns)
+                self._measured = frozenset(response.measure)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
                         await self._acknowledge.wait()
@@ -177,7 +177,7 @@ def joined(parts: Sequence[AssignmentsMessage]) -> AssignmentsMessage:
         first,
         update_tasks=[task for part in parts for task in part.update_tasks],
         update_services=[service for part in parts for service in part.update_services],
-        update_payloads=[payload for part in parts for payload in part.update_payloads],
+        update_dependencies=[payload for part in parts for payload in part.update_dependencies],
         more=False,
     )
 
@@ -204,7 +204,7 @@ def _reason(failed: ExceptionGroup[Exception]) -> ShoalError:
         if isinstance(error, ShoalError):
             return error
     if isinstance(leaves[0], TimeoutError):
-        return Silent("the dispatcher did not answer in time")
+        return NoResponse("the dispatcher did not answer in time")
     # A message of another shape, or a full disk: the session ends, the node goes on and tries again.
     log.error("session broke", exc_info=leaves[0])
     return Internal(f"the session broke: {leaves[0]}")

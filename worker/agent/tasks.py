@@ -19,7 +19,7 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS
-from api.types.usage import Spent
+from api.types.usage import CounterSample
 from base.clock import Clock
 from base.supervise import TaskOwner
 from worker.agent.limits import LAG_TOLERATED_S
@@ -56,9 +56,9 @@ class TaskManager:
         running = ((item.task, item.status) for item in self._tasks.values() if item.status.state is TaskState.RUNNING)
         return {task.id: status.pid for task, status in running if status.pid and task.service_id in service_ids}
 
-    def spent(self, pid: int) -> Spent | None:
+    def counters(self, pid: int) -> CounterSample | None:
         """As `TaskEngine.spent`."""
-        return self._engine.spent(pid)
+        return self._engine.counters(pid)
 
     def known(self) -> list[AssignedTask]:
         """Every task on this node, also tasks still to be removed."""
@@ -97,7 +97,9 @@ class TaskManager:
         Cancellation: the next complete assignment finishes the work.
         """
         self._refuse_lagging(message)
-        self._engine.payloads.hold(message.update_payloads, message.remove_payloads, complete=message.complete)
+        self._engine.dependencies.hold(
+            message.update_dependencies, message.remove_dependencies, complete=message.complete
+        )
         networks = await self._engine.apply_networks(network_change(message))
         wanted = {task.id: task for task in message.update_tasks}
         if message.complete and not self._strays_sought:
@@ -142,7 +144,7 @@ class TaskManager:
 
     async def retire_all(self) -> None:
         """The node is none of the swarm's any more: stop and remove every task. Durable on return."""
-        self._engine.payloads.forget()
+        self._engine.dependencies.forget()
         changed = {task_id: replace(item, retired=True) for task_id, item in self._tasks.items() if not item.retired}
         self._tasks.update(changed)
         await self._storage.save(changed.values())
@@ -218,7 +220,7 @@ class TaskManager:
 
     async def close(self) -> None:
         await self._owner.close()
-        self._engine.payloads.forget()
+        self._engine.dependencies.forget()
 
 
 def network_change(message: AssignmentsMessage) -> OverlayChange:

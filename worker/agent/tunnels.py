@@ -11,8 +11,8 @@ import grpc
 
 from api.errors import ShoalError
 from api.rpc.client import Exchange
-from api.rpc.swarm_methods import VISIT_GIVE, VISIT_TAKE
-from api.types.tunnel import BYTES_MAX, VisitGive, VisitGiven, VisitOrder, VisitTake, VisitTaken
+from api.rpc.swarm_methods import TUNNEL_RECEIVE, TUNNEL_SEND
+from api.types.tunnel import BYTES_MAX, TunnelReceive, TunnelReceived, TunnelRequest, TunnelSend, TunnelSent
 from base.supervise import TaskOwner
 
 log = logging.getLogger(__name__)
@@ -22,7 +22,7 @@ Reach = Callable[[str], Awaitable[Streams]]
 """A new connection to the API of a single container of this node, by its id."""
 
 
-class Visited:
+class TunnelClient:
     """All visits to this node."""
 
     def __init__(self, connect: Callable[[str], grpc.aio.Channel], reach: Reach) -> None:
@@ -31,7 +31,7 @@ class Visited:
         self._owner = TaskOwner("visits")
         self._known: set[str] = set()
 
-    def heard(self, orders: Iterable[VisitOrder]) -> None:
+    def heard(self, orders: Iterable[TunnelRequest]) -> None:
         """`orders` are all orders still known to the leader: new orders begin."""
         wanted = {order.id: order for order in orders}
         for order_id in wanted.keys() - self._known:
@@ -41,11 +41,14 @@ class Visited:
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _carry_out(self, order: VisitOrder) -> None:
+    async def _carry_out(self, order: TunnelRequest) -> None:
         reader, writer = await self._reach(order.container_id)
         channel = self._connect(order.addr)
         try:
-            with closing(Exchange(channel, VISIT_GIVE)) as giving, closing(Exchange(channel, VISIT_TAKE)) as taking:
+            with (
+                closing(Exchange(channel, TUNNEL_SEND)) as giving,
+                closing(Exchange(channel, TUNNEL_RECEIVE)) as taking,
+            ):
                 async with asyncio.TaskGroup() as group:
                     up = group.create_task(_give_all(order.id, reader, giving))
                     await _take_all(order.id, writer, taking)
@@ -57,16 +60,18 @@ class Visited:
             await channel.close()
 
 
-async def _give_all(visit_id: str, reader: asyncio.StreamReader, giving: Exchange[VisitGive, VisitGiven]) -> None:
+async def _give_all(tunnel_id: str, reader: asyncio.StreamReader, giving: Exchange[TunnelSend, TunnelSent]) -> None:
     data = b"-"
     while data:
         data = await reader.read(BYTES_MAX)
-        await giving.call(VisitGive(id=visit_id, data=data), timeout=None)
+        await giving.call(TunnelSend(id=tunnel_id, data=data), timeout=None)
 
 
-async def _take_all(visit_id: str, writer: asyncio.StreamWriter, taking: Exchange[VisitTake, VisitTaken]) -> None:
+async def _take_all(
+    tunnel_id: str, writer: asyncio.StreamWriter, taking: Exchange[TunnelReceive, TunnelReceived]
+) -> None:
     """Until the client is gone."""
-    while not (taken := await taking.call(VisitTake(id=visit_id), timeout=None)).closed:
+    while not (taken := await taking.call(TunnelReceive(id=tunnel_id), timeout=None)).closed:
         if taken.data:
             writer.write(taken.data)
             await writer.drain()

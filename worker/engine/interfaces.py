@@ -320,9 +320,9 @@ class Networks(Protocol):
         ...
 
     def at_rest(
-        self, wished: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
+        self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
-        """The endpoints of a container that does not run, by the networks' names. `wished`: by name or id; `names`: the
+        """The endpoints of a container that does not run, by the networks' names. `requested`: by name or id; `names`: the
         container's own; `ran`: the container has run before."""
         ...
 

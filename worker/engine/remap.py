@@ -91,15 +91,15 @@ class Remap(msgspec.Struct, frozen=True):
 
     def _try_out(self) -> None:
         """Older kernels refuse such layers."""
-        place = self.data_root / "remap-trial"
-        remove_tree(place)
+        path = self.data_root / "remap-trial"
+        remove_tree(path)
         for name in ("lower", "upper", "work", "merged"):
-            (place / name).mkdir(parents=True)
+            (path / name).mkdir(parents=True)
         try:
-            self.overlay([place / "lower"], place / "upper", place / "work", place / "merged")
-            mounts.umount(place / "merged")
+            self.overlay([path / "lower"], path / "upper", path / "work", path / "merged")
+            mounts.umount(path / "merged")
         finally:
-            remove_tree(place)
+            remove_tree(path)
 
     def close(self) -> None:
         """Mounted roots stay as they are."""

@@ -28,26 +28,26 @@ from api.types.container import (
     ContainerInspect,
     ContainerState,
     ContainerSummary,
-    CreateAnswer,
     CreateBody,
     CreateOptions,
+    CreateResponse,
 )
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
-from api.types.usage import Spent
+from api.types.usage import CounterSample
 from api.wire import publishing
 from base.clock import NS
 from base.supervise import to_its_end
 from worker.engine.containers.dockerpaths import of_dockerd
-from worker.engine.containers.inspect.stats import read_spent
-from worker.engine.containers.rootfs.secrets import HandedFile
+from worker.engine.containers.inspect.stats import read_counters
+from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
-from worker.exec.containerconfig import TASK_ID_LABEL, create_body, named_volumes, places
-from worker.exec.dependencies import Payloads, filled, place, used
+from worker.exec.containerconfig import TASK_ID_LABEL, create_body, endpoints, named_volumes
+from worker.exec.dependencies import DependencyStore, filled, target_path, used
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
 from worker.exec.step import Observation, Phase
@@ -73,7 +73,7 @@ class ContainerApi(ContainerLogs, Protocol):
 
     async def create(
         self, name: str | None, body: CreateBody, options: CreateOptions | None = None
-    ) -> CreateAnswer: ...
+    ) -> CreateResponse: ...
 
     async def connect_network(self, ref: str, network: str, settings: EndpointSettings | None) -> None: ...
 
@@ -141,10 +141,10 @@ class EngineAdapter:
         self._images = TaskImages(images)
         self._volumes = volumes
         self._networks = networks
-        self.payloads = Payloads()
+        self.dependencies = DependencyStore()
         self._making = asyncio.Lock()
         """Keeps a network that the node makes for itself while a container for it is made."""
-        self._handed: dict[str, Task] = {}
+        self._with_secrets: dict[str, Task] = {}
         """By container, the tasks with secrets or configs."""
         self._ids: dict[str, str] = {}
         """Task -> container, learnt; the label on the container is the truth."""
@@ -157,18 +157,18 @@ class EngineAdapter:
     async def apply_networks(self, change: OverlayChange) -> bool:
         return await self._networks.apply(change)
 
-    async def files_of(self, container_id: str) -> Sequence[HandedFile]:
+    async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""
-        task = self._handed.get(container_id)
+        task = self._with_secrets.get(container_id)
         if task is None:
             raise Conflict(f"container {container_id} can't start: its secrets and configs went with its task")
-        return self.payloads.files(task)
+        return self.dependencies.files(task)
 
     async def observe(self, task: Task) -> Observation:
         """By the known id, else by label: also a container from before a crash is found."""
         seen = await self._observe(task)
         if seen.container_id and used(task.spec.container_spec):
-            self._handed[seen.container_id] = task
+            self._with_secrets[seen.container_id] = task
         return seen
 
     async def _observe(self, task: Task) -> Observation:
@@ -177,7 +177,7 @@ class EngineAdapter:
             with contextlib.suppress(NotFound):
                 return _observation(await self._containers.inspect(known))
             self._ids.pop(task.id, None)
-            self._handed.pop(known, None)
+            self._with_secrets.pop(known, None)
         if not self._looked or task.id in self._unsure:
             await self._look()
             self._unsure.discard(task.id)
@@ -194,7 +194,7 @@ class EngineAdapter:
 
     async def prepare(self, task: Task) -> None:
         """Make sure of the image and the volumes, create the container under the task's name."""
-        await self.payloads.ready(task)
+        await self.dependencies.ready(task)
         task = filled(task)
         interfaces = await self._networks.interfaces() if task.host_ports and publishing.wanted(task.labels) else {}
         body = create_body(
@@ -204,7 +204,7 @@ class EngineAdapter:
             of_interface=lambda name: interfaces.get(name, ()),
         )
         await _require_bind_sources(task)
-        await self._networks.require_encryption(places(task))
+        await self._networks.require_encryption(endpoints(task))
         await self._images.ensure(body.image, decode_auth(task.registry_auth))
         # Whole or not at all, also when the task is told to end meanwhile.
         await to_its_end(self._create(task, body))
@@ -212,15 +212,15 @@ class EngineAdapter:
     async def _create(self, task: Task, body: CreateBody) -> None:
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
-            handed = [place(kind, target) for kind, _, _, target in used(task.spec.container_spec)]
-            answer = await self._containers.create(task.name, body, CreateOptions(handed=handed))
+            secret_paths = [target_path(kind, target) for kind, _, _, target in used(task.spec.container_spec)]
+            response = await self._containers.create(task.name, body, CreateOptions(secret_paths=secret_paths))
             try:
-                for network_id, settings in list(places(task).items())[1:]:
-                    await self._containers.connect_network(answer.id, network_id, settings)
+                for network_id, settings in list(endpoints(task).items())[1:]:
+                    await self._containers.connect_network(response.id, network_id, settings)
             except BaseException:
-                await self._containers.remove(answer.id, force=True, volumes=True)
+                await self._containers.remove(response.id, force=True, volumes=True)
                 raise
-        self._ids[task.id] = answer.id
+        self._ids[task.id] = response.id
         self._unsure.discard(task.id)
 
     async def start(self, container_id: str) -> None:
@@ -258,7 +258,7 @@ class EngineAdapter:
             for network_id in await self._networks.made_for_swarm():
                 if not await self._containers.list(all=True, filters={"network": [network_id]}):
                     await self._networks.unmake(network_id)
-        self._handed.pop(container_id, None)
+        self._with_secrets.pop(container_id, None)
         self._ids = {task_id: known for task_id, known in self._ids.items() if known != container_id}
 
     async def strays(self, known: Collection[str]) -> Sequence[str]:
@@ -270,8 +270,8 @@ class EngineAdapter:
             and any(name.endswith(f".{task_id}") for name in summary.names)
         ]
 
-    def spent(self, pid: int) -> Spent | None:
-        return read_spent(pid)
+    def counters(self, pid: int) -> CounterSample | None:
+        return read_counters(pid)
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event

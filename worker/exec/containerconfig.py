@@ -37,7 +37,7 @@ NANO_CPUS_MIN = 10_000_000
 
 def create_body(
     task: Task,
-    processors: int = 1,
+    cpus: int = 1,
     *,
     options: bool = False,
     of_interface: Callable[[str], Sequence[str]] = lambda name: (),
@@ -53,7 +53,7 @@ def create_body(
     spec = task.spec.container_spec
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
-    host = _host(task, processors, of_interface)
+    host = _host(task, cpus, of_interface)
     if runoptions.wanted(task.labels):
         if not options:
             raise Forbidden(f"this node allows no labels {runoptions.PREFIX}*: --allow-service-options")
@@ -73,26 +73,26 @@ def create_body(
         labels=labels(task),
         exposed_ports={port: Empty() for port in host.port_bindings or {}} or None,
         host_config=host,
-        networking_config=NetworkingConfig(endpoints_config=_first(places(task), host)),
+        networking_config=NetworkingConfig(endpoints_config=_first(endpoints(task), host)),
     )
 
 
-def places(task: Task) -> dict[str, EndpointSettings]:
+def endpoints(task: Task) -> dict[str, EndpointSettings]:
     """The task's places on swarm networks, by the networks' ids. Without any the task is on the node's own bridge."""
     overlays = {
-        place.network_id: EndpointSettings(
-            ipam_config=EndpointIPAMConfig(ipv4_address=place.addresses[0].partition("/")[0]),
-            driver_opts=dict(place.driver_opts) or None,
+        network_attachment.network_id: EndpointSettings(
+            ipam_config=EndpointIPAMConfig(ipv4_address=network_attachment.addresses[0].partition("/")[0]),
+            driver_opts=dict(network_attachment.driver_opts) or None,
         )
-        for place in task.networks
-        if place.addresses
+        for network_attachment in task.networks
+        if network_attachment.addresses
     }
-    wished = {attachment.target: attachment for attachment in task.spec.networks}
+    requested = {attachment.target: attachment for attachment in task.spec.networks}
     return overlays | {
         network.id: EndpointSettings(
             # The managers don't know these addresses, so only containers of this node find the service by its names.
-            aliases=[task.service_name, f"tasks.{task.service_name}", *wished[network.id].aliases],
-            driver_opts=dict(wished[network.id].driver_opts) or None,
+            aliases=[task.service_name, f"tasks.{task.service_name}", *requested[network.id].aliases],
+            driver_opts=dict(requested[network.id].driver_opts) or None,
         )
         for network in task.node_networks
     }
@@ -129,7 +129,7 @@ def named_volumes(task: Task) -> list[Mount]:
     ]
 
 
-def _host(task: Task, processors: int, of_interface: Callable[[str], Sequence[str]]) -> HostConfig:
+def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -> HostConfig:
     spec, dns = task.spec.container_spec, task.spec.container_spec.dns_config or DNSConfig()
     host = HostConfig(
         ipc_mode="private",
@@ -155,7 +155,7 @@ def _host(task: Task, processors: int, of_interface: Callable[[str], Sequence[st
     )
     if any(attachment.target == HOST_NETWORK for attachment in task.spec.networks):
         host.network_mode = HOST_NETWORK
-    _limit(host, task.spec.resources, processors)
+    _limit(host, task.spec.resources, cpus)
     driver = task.spec.log_driver
     if driver is not None:  # without a name the engine's default driver gets the options
         host.log_config = LogConfig(type=driver.name, config=dict(driver.options))
@@ -165,15 +165,17 @@ def _host(task: Task, processors: int, of_interface: Callable[[str], Sequence[st
 def _bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> dict[str, list[PortBinding] | None]:
     """Ports of mode host; the engine chooses unnamed host ports. All other ports are the mesh's."""
     found: dict[str, list[PortBinding] | None] = {}
-    places = publishing.wanted(task.labels)
+    addresses = publishing.wanted(task.labels)
     for port in task.host_ports:
         key = f"{port.target_port}/{port.protocol}"
         at: Sequence[str] = ("",)
-        if (place := places.get(port.published_port)) is not None:
+        if (attachment := addresses.get(port.published_port)) is not None:
             # An interface stands for its IPv4 addresses: a node without userland-proxy has no ports at others.
-            at = publishing.addresses(place, lambda name: [each for each in of_interface(name) if ":" not in each])
+            at = publishing.addresses(attachment, lambda name: [each for each in of_interface(name) if ":" not in each])
             if not at:
-                raise InvalidArgument(f"label {publishing.PREFIX}{port.published_port}: no address here for {place!r}")
+                raise InvalidArgument(
+                    f"label {publishing.PREFIX}{port.published_port}: no address here for {attachment!r}"
+                )
         bindings = [PortBinding(host_ip=address, host_port=str(port.published_port or "")) for address in at]
         found[key] = [*(found.get(key) or []), *bindings]
     return found
@@ -204,14 +206,14 @@ def _health(check: HealthCheck | None) -> HealthConfig | None:
     return config
 
 
-def _limit(host: HostConfig, resources: ResourceRequirements | None, processors: int) -> None:
+def _limit(host: HostConfig, resources: ResourceRequirements | None, cpus: int) -> None:
     if resources is None:
         return
     if resources.limits is not None:
         host.memory = resources.limits.memory_bytes
         host.pids_limit = max(0, resources.limits.pids) or None
         wanted = resources.limits.nano_cpus
-        if NANO_CPUS_MIN <= wanted <= processors * NS:
+        if NANO_CPUS_MIN <= wanted <= cpus * NS:
             host.nano_cpus = wanted
         elif wanted:  # the engine refuses such a number of processors
             host.cpu_period = CPU_PERIOD_US

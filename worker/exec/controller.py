@@ -18,10 +18,10 @@ from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.usage import Spent
+from api.types.usage import CounterSample
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
-from worker.exec.dependencies import Payloads, used
+from worker.exec.dependencies import DependencyStore, used
 from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
 
 log = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ _INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT})
 class TaskEngine(Protocol):
     """The engine, in the eyes of tasks. Errors are `api.errors` kinds."""
 
-    payloads: Payloads
+    dependencies: DependencyStore
 
     async def apply_networks(self, change: OverlayChange) -> bool:
         """Carry out the managers' change of networks. Returns whether all of it is in force; the engine keeps
@@ -69,7 +69,7 @@ class TaskEngine(Protocol):
         """The containers of all other tasks than `known`."""
         ...
 
-    def spent(self, pid: int) -> Spent | None:
+    def counters(self, pid: int) -> CounterSample | None:
         """The counters of the container with this main process; None after its end. Blocks."""
         ...
 
@@ -164,7 +164,7 @@ class Controller:
         error = None
         # secrets and configs come from a manager, who may be away
         if action is Action.START and used(self.task.spec.container_spec):
-            error = await self._perform(self._engine.payloads.ready(self.task), interruptible=True)
+            error = await self._perform(self._engine.dependencies.ready(self.task), interruptible=True)
             if self._ending.is_set():
                 return
         if error is None:

@@ -12,60 +12,60 @@ from msgspec.structs import replace
 
 from api.errors import NotFound, Unavailable
 from api.types.objects import Task
-from api.types.secret import Kind, Payload
+from api.types.secret import Dependency, Kind
 from api.types.swarm import ContainerSpec, FileTarget
 from api.wire import templates
 from base.gotemplate import Record
-from worker.engine.containers.rootfs.secrets import HandedFile
+from worker.engine.containers.rootfs.secrets import SecretFile
 
 SECRETS = "/run/secrets"
 """Directory of secrets without a path of their own. Such configs are in the root directory."""
 
 
-class Payloads:
+class DependencyStore:
     """The payloads of a node."""
 
     def __init__(self) -> None:
-        self._held: dict[str, Payload] = {}
-        self._told = asyncio.Event()
+        self._held: dict[str, Dependency] = {}
+        self._changed = asyncio.Event()
         """Set after a manager's first complete message; before, missing payloads may still come."""
 
-    def hold(self, update: Iterable[Payload], remove: Iterable[str], *, complete: bool) -> None:
+    def hold(self, update: Iterable[Dependency], remove: Iterable[str], *, complete: bool) -> None:
         """Take over a manager's message. `complete`: `update` has all payloads."""
         if complete:
             self._held.clear()
-            self._told.set()
-        for payload_id in remove:
-            self._held.pop(payload_id, None)
-        self._held.update((payload.id, payload) for payload in update)
+            self._changed.set()
+        for dependency_id in remove:
+            self._held.pop(dependency_id, None)
+        self._held.update((dependency.id, dependency) for dependency in update)
 
     def forget(self) -> None:
         """The node's agent ends: nobody needs the payloads, and another manager may send more."""
         self._held.clear()
-        self._told.clear()
+        self._changed.clear()
 
     async def ready(self, task: Task) -> None:
         """Wait for a manager's message, if the task has secrets or configs. Raises NotFound for a payload missing in
         the swarm."""
         if used(task.spec.container_spec):
-            await self._told.wait()
+            await self._changed.wait()
             self.files(task)
 
-    def files(self, task: Task) -> Sequence[HandedFile]:
+    def files(self, task: Task) -> Sequence[SecretFile]:
         """The files for the task's container. Raises NotFound, Unavailable."""
         wanted = used(task.spec.container_spec)
-        if wanted and not self._told.is_set():
+        if wanted and not self._changed.is_set():
             raise Unavailable("no manager has sent the secrets and configs of this task yet")
         found = []
-        for kind, payload_id, name, target in wanted:
-            payload = self._held.get(payload_id)
-            if payload is None:
+        for kind, dependency_id, name, target in wanted:
+            dependency = self._held.get(dependency_id)
+            if dependency is None:
                 raise NotFound(f"{kind} {name} not found")
-            data = payload.spec.data
-            if payload.spec.templating is not None:
+            data = dependency.spec.data
+            if dependency.spec.templating is not None:
                 data = self._filled(task, f"{kind} {name}", data, hidden=kind == "secret")
             uid, gid = int(target.uid or 0), int(target.gid or 0)
-            found.append(HandedFile(place(kind, target), data, uid, gid, target.mode & 0o777))
+            found.append(SecretFile(target_path(kind, target), data, uid, gid, target.mode & 0o777))
         return found
 
     def _filled(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:
@@ -74,7 +74,7 @@ class Payloads:
         variables = dict(entry.split("=", 1) for entry in filled(task).spec.container_spec.env if "=" in entry)
 
         def content(wanted: Kind, name: str) -> str:
-            ids = (payload_id for kind, payload_id, _, file in used(spec) if (kind, file.name) == (wanted, name))
+            ids = (dependency_id for kind, dependency_id, _, file in used(spec) if (kind, file.name) == (wanted, name))
             return _text(self._held[next(ids, "")].spec.data)
 
         functions = {
@@ -114,6 +114,6 @@ def used(spec: ContainerSpec) -> list[tuple[Kind, str, str, FileTarget]]:
     ]
 
 
-def place(kind: Kind, target: FileTarget) -> str:
+def target_path(kind: Kind, target: FileTarget) -> str:
     """The file's path in the container."""
     return posixpath.normpath(posixpath.join(SECRETS if kind == "secret" else "/", target.name))

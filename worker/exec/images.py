@@ -44,7 +44,7 @@ class ImageApi(Protocol):
         ...
 
 
-class _Asked(msgspec.Struct):
+class _Lookup(msgspec.Struct):
     """`until`: not to be asked again before; seconds of the clock."""
 
     until: float = 0.0
@@ -57,7 +57,7 @@ class TaskImages:
     def __init__(self, images: ImageApi, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._images = images
         self._monotonic = monotonic
-        self._asked: dict[str, _Asked] = {}
+        self._lookups: dict[str, _Lookup] = {}
 
     async def ensure(self, reference: str, auth: AuthConfig | None) -> None:
         """Returns when the image is here. Raises NotFound with Docker's text and why the pull failed."""
@@ -78,13 +78,13 @@ class TaskImages:
 
     async def _ask_again(self, reference: str, auth: AuthConfig | None) -> None:
         now = self._monotonic()
-        self._asked = {name: each for name, each in self._asked.items() if each.until > now or each.lock.locked()}
-        asked = self._asked.setdefault(reference, _Asked())
-        async with asked.lock:
-            if asked.until > self._monotonic():
+        self._lookups = {name: each for name, each in self._lookups.items() if each.until > now or each.lock.locked()}
+        lookup = self._lookups.setdefault(reference, _Lookup())
+        async with lookup.lock:
+            if lookup.until > self._monotonic():
                 return
             answered = await self._refresh(reference, auth)
-            asked.until = self._monotonic() + (FRESH_S if answered else SILENT_S)
+            lookup.until = self._monotonic() + (FRESH_S if answered else SILENT_S)
 
     async def _refresh(self, reference: str, auth: AuthConfig | None) -> bool:
         try:

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from typing import Protocol
 
-from api.types.logs import LogEntry, LogPiece, LogPlace, LogsWanted
+from api.types.logs import LogCursor, LogEntry, LogPiece, LogsWanted
 from api.types.stream import LogOptions
 from worker.engine.logs.entries import LogLine
 
@@ -33,16 +33,16 @@ async def read(
 
     Raises NotFound for a missing container, NotSupported for an unreadable log.
     """
-    place = wanted.seen.get(task_id)
+    cursor = wanted.seen.get(task_id)
     options = LogOptions(
         stdout=wanted.stdout,
         stderr=wanted.stderr,
         follow=wanted.follow,
-        since_ns=place.time_ns if place is not None else wanted.since_ns,
-        tail=-1 if place is not None else wanted.tail,
+        since_ns=cursor.time_ns if cursor is not None else wanted.since_ns,
+        tail=-1 if cursor is not None else wanted.tail,
     )
-    attributes, unseen, pieces = containers.log_attributes(container_id), Unseen(place), Pieces()
-    if place is None and wanted.tail == 0:
+    attributes, unseen, pieces = containers.log_attributes(container_id), Unseen(cursor), Pieces()
+    if cursor is None and wanted.tail == 0:
         # a reader who goes on later must not pass over more than this
         yield LogPiece(task_id=task_id, from_ns=time.time_ns())
     async with aclosing(containers.log_lines(container_id, options, over)) as read_now:
@@ -57,8 +57,8 @@ async def read(
 class Unseen:
     """Leaves out lines sent before: lines with the same time as the reader's place."""
 
-    def __init__(self, place: LogPlace | None) -> None:
-        self._time_ns, self._left = (place.time_ns, place.lines) if place is not None else (0, 0)
+    def __init__(self, cursor: LogCursor | None) -> None:
+        self._time_ns, self._left = (cursor.time_ns, cursor.lines) if cursor is not None else (0, 0)
 
     def of(self, lines: Iterable[LogEntry]) -> list[LogEntry]:
         found = []

@@ -16,11 +16,11 @@ def _address(text: str) -> str:
 def members(network_id: str, tasks: Iterable[Task]) -> list[tuple[Task, str]]:
     """The running tasks on the network, each with its address there."""
     return [
-        (task, _address(place.addresses[0]))
+        (task, _address(attachment.addresses[0]))
         for task in tasks
         if task.status.state is TaskState.RUNNING
-        for place in task.networks
-        if place.network_id == network_id and place.addresses
+        for attachment in task.networks
+        if attachment.network_id == network_id and attachment.addresses
     ]
 
 
@@ -33,7 +33,7 @@ def peers(
         NetworkPeer(name=f"{node.description.hostname}-{short_id(node.id)}", ip=node.status.addr)
         for node in nodes
         if node.description is not None
-        and (node.id in taking_part or any(place.network_id == network_id for place in node.attachments))
+        and (node.id in taking_part or any(attachment.network_id == network_id for attachment in node.attachments))
     ]
     return sorted(found, key=lambda peer: peer.name)
 

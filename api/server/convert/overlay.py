@@ -106,19 +106,19 @@ def _driver_options(network: SwarmNetwork) -> dict[str, str]:
 def attachment_view(attachment: NetworkAttachment, network: SwarmNetwork, *, first: bool = False) -> AttachmentView:
     """A task's place on a network (section 3.10)."""
     spec = network.spec
-    wished: SpecBody = {"Name": spec.name, "DriverConfiguration": plain(spec.driver_configuration)}
+    body: SpecBody = {"Name": spec.name, "DriverConfiguration": plain(spec.driver_configuration)}
     if spec.labels:
-        wished["Labels"] = spec.labels
+        body["Labels"] = spec.labels
     flags = ((spec.ipv6, "IPv6Enabled"), (spec.internal, "Internal"), (spec.attachable, "Attachable"))
     for flag, name in (*flags, (spec.ingress, "Ingress")):
         if flag:
-            wished[name] = True
-    wished["IPAMOptions"] = {"Driver": {}, "Configs": [_pool(pool) for pool in spec.ipam_options.configs]}
+            body[name] = True
+    body["IPAMOptions"] = {"Driver": {}, "Configs": [_pool(pool) for pool in spec.ipam_options.configs]}
     if not first:
-        wished |= _network_of_today(network)
+        body |= _network_of_today(network)
     view = NetworkView(
         **head(network.id, network.meta),
-        spec=wished,
+        spec=body,
         driver_state={"Name": spec.driver_configuration.name, "Options": _driver_options(network)},
         ipam_options={"Driver": {"Name": "default"}, "Configs": [_pool(pool) for pool in _pools(network)]},
     )

@@ -71,7 +71,7 @@ from api.types.swarm_views import (
     VirtualIPView,
     WaitingView,
 )
-from api.wire.hints import cure
+from api.wire.hints import hint
 from api.wire.pools import PORT, address_pools
 from base.clock import rfc3339nano
 
@@ -207,7 +207,7 @@ def _waiting(each: Waiting) -> WaitingView:
         state=each.state.label,
         since=rfc3339nano(each.since),
         reason=each.reason,
-        cure=each.cure or UNSET,
+        hint=each.hint or UNSET,
     )
 
 
@@ -291,8 +291,10 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
     """`networks`: the swarm's, by id; a place on a removed network is left out. `first`: in the shape of API 1.24."""
     status = _shown(task.status)
     made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
-    places = [(place, (networks or {}).get(place.network_id)) for place in (*task.networks, *made)]
-    attachments = [attachment_view(place, network, first=first) for place, network in places if network is not None]
+    pairs = [(attachment, (networks or {}).get(attachment.network_id)) for attachment in (*task.networks, *made)]
+    attachments = [
+        attachment_view(attachment, network, first=first) for attachment, network in pairs if network is not None
+    ]
     return TaskView(
         **head(task.id, task.meta),
         name=task.name,
@@ -309,11 +311,11 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
             container_status=_container_status(status, first=first),
             port_status=PortStatusView(ports=[_port(port) for port in status.ports] or UNSET),
         ),
-        desired_state=task.wish,
+        desired_state=task.desired_label,
         networks_attachments=attachments or UNSET,
         job_iteration=UNSET if task.job_iteration is None else Iteration(index=task.job_iteration),
         generic_resources=task.generic_resources or UNSET,
-        cure=cure(task) or UNSET,
+        hint=hint(task) or UNSET,
     )
 
 

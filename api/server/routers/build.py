@@ -26,8 +26,8 @@ from api.types.build import (
     BuildPruneReport,
     BuildRequest,
     CacheLimits,
-    CommitAnswer,
     CommitOptions,
+    CommitResponse,
 )
 from api.types.container import ContainerConfig, Ulimit
 
@@ -70,12 +70,12 @@ def routes(backend: BuildBackend, sessions: SessionBackend, drives: Drives) -> l
     """The build and commit endpoints."""
 
     async def build(request: web.Request) -> web.StreamResponse:
-        asked = build_request(request)
+        parsed = build_request(request)
         if _with_session(request):
             session, outputs = text(request, "session"), _json(request, "outputs", "outputs", list[BuildOutput]) or []
-            return await streamed(request, drives, lambda report: sessions.build(asked, session, outputs, report))
+            return await streamed(request, drives, lambda report: sessions.build(parsed, session, outputs, report))
         body = request.content.iter_chunked(_CHUNK)
-        return await streamed(request, drives, lambda report: backend.build(asked, body, report))
+        return await streamed(request, drives, lambda report: backend.build(parsed, body, report))
 
     async def prune(request: web.Request) -> web.StreamResponse:
         # Before 1.39 there was nothing to choose: the cache was emptied.
@@ -114,7 +114,7 @@ def routes(backend: BuildBackend, sessions: SessionBackend, drives: Drives) -> l
             changes=_changes(request),
             config=None if config == ContainerConfig() else config,
         )
-        return reply(request, CommitAnswer(id=await backend.commit(options)), 201)
+        return reply(request, CommitResponse(id=await backend.commit(options)), 201)
 
     return [
         Route("POST", "/build", build, cancellable=True),
@@ -134,10 +134,10 @@ def build_request(request: web.Request) -> BuildRequest:
     _refuse(request)
     version = version_of(request)
     forced, remote = flag(request, "forcerm"), text(request, "remote")
-    asked = BuildRequest(
+    parsed = BuildRequest(
         tags=request.query.getall("t", []),
         dockerfile=text(request, "dockerfile"),
-        places={CONTEXT: remote} if remote else {},
+        locations={CONTEXT: remote} if remote else {},
         target=text(request, "target"),
         quiet=flag(request, "q"),
         no_cache=flag(request, "nocache"),
@@ -167,23 +167,23 @@ def build_request(request: web.Request) -> BuildRequest:
         build_id=text(request, "buildid") if version >= (1, 38) else "",
         aux=version >= (1, 30),
     )
-    return by_session(asked) if _with_session(request) else asked
+    return by_session(parsed) if _with_session(request) else parsed
 
 
-def by_session(asked: BuildRequest) -> BuildRequest:
+def by_session(request: BuildRequest) -> BuildRequest:
     """The same query as BuildKit reads it, with `version=2`: all files are the client's to send, and containers of RUN
     are always removed and never limited."""
-    remote = asked.places.get(CONTEXT, _FROM_SESSION)
+    remote = request.locations.get(CONTEXT, _FROM_SESSION)
     own = remote == _FROM_SESSION
     return replace(
-        asked,
-        places={CONTEXT: CONTEXT, DOCKERFILE: DOCKERFILE} if own else {CONTEXT: remote, DOCKERFILE: remote},
-        cache_from=[name.strip() for text_ in asked.cache_from for name in text_.split(",") if name.strip()],
-        build_args={name: value for name, value in asked.build_args.items() if value is not None},
+        request,
+        locations={CONTEXT: CONTEXT, DOCKERFILE: DOCKERFILE} if own else {CONTEXT: remote, DOCKERFILE: remote},
+        cache_from=[name.strip() for text_ in request.cache_from for name in text_.split(",") if name.strip()],
+        build_args={name: value for name, value in request.build_args.items() if value is not None},
         remove=True,
         force_remove=True,
         limits=BuildLimits(),
-        network_mode="" if asked.network_mode in SANDBOXES else asked.network_mode,
+        network_mode="" if request.network_mode in SANDBOXES else request.network_mode,
         host_network=False,
     )
 

@@ -39,16 +39,16 @@ from api.types.container import (
     Change,
     ContainerInspect,
     ContainerSummary,
-    CreateAnswer,
     CreateBody,
     CreateOptions,
+    CreateResponse,
     PathStat,
     PruneReport,
-    TopAnswer,
+    TopResponse,
     UpdateBody,
-    WaitAnswer,
     WaitError,
-    WarningsAnswer,
+    WaitResponse,
+    WarningsResponse,
 )
 from api.types.stream import AttachOptions, LogOptions
 from api.wire.hijack import UPGRADE_HEADER
@@ -100,13 +100,13 @@ class ContainerBackend(Protocol):
         before: str = "",
     ) -> Sequence[ContainerSummary]: ...
 
-    async def create(self, name: str | None, body: CreateBody, options: CreateOptions) -> CreateAnswer: ...
+    async def create(self, name: str | None, body: CreateBody, options: CreateOptions) -> CreateResponse: ...
 
     async def prune(self, filters: Mapping[str, Sequence[str]]) -> PruneReport: ...
 
     async def inspect(self, ref: str, size: bool = False) -> ContainerInspect: ...
 
-    async def top(self, ref: str, ps_args: str = "") -> TopAnswer: ...
+    async def top(self, ref: str, ps_args: str = "") -> TopResponse: ...
 
     async def archive_stat(self, ref: str, path: str) -> PathStat: ...
 
@@ -136,7 +136,7 @@ class ContainerBackend(Protocol):
 
     async def kill(self, ref: str, signal: str = "") -> None: ...
 
-    async def update(self, ref: str, body: UpdateBody) -> WarningsAnswer: ...
+    async def update(self, ref: str, body: UpdateBody) -> WarningsResponse: ...
 
     async def rename(self, ref: str, name: str) -> None: ...
 
@@ -157,9 +157,9 @@ class ContainerBackend(Protocol):
         force: bool = False,
         volumes: bool = False,
         link: bool = False,
-        answer: Callable[[], Awaitable[None]] | None = None,
+        respond: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """`answer` is called after the removal, before the destroy event."""
+        """`respond` is called after the removal, before the destroy event."""
         ...
 
 
@@ -195,7 +195,7 @@ class ContainerRoutes:
         if request[VERSION] is not None and version_of(request) >= (1, 45):
             networks = found.network_settings.networks  # its endpoints are shared with other answers
             for name, endpoint in networks.items():
-                networks[name] = msgspec.structs.replace(endpoint, aliases=endpoint.wished_aliases)
+                networks[name] = msgspec.structs.replace(endpoint, aliases=endpoint.requested_aliases)
         return reply(request, found)
 
     async def top(self, request: web.Request) -> web.StreamResponse:
@@ -251,23 +251,23 @@ class ContainerRoutes:
             raise InvalidArgument(f'invalid condition: "{condition}"')
         waiting = self._backend.waiter(_name(request), condition or "not-running")
         if version < (1, 30):
-            return reply(request, WaitAnswer(status_code=await waiting))
+            return reply(request, WaitResponse(status_code=await waiting))
         # The head tells that the wait is registered: clients start the container only then.
         response = await raw_stream(request, "application/json")
         try:
-            answer = WaitAnswer(status_code=await waiting)
+            respond = WaitResponse(status_code=await waiting)
         except ShoalError as error:
             if version < (1, 34):  # clients without knowledge of `Error` take an answer without a body for an error
                 return response
-            answer = WaitAnswer(status_code=125, error=WaitError(message=error.message))
+            respond = WaitResponse(status_code=125, error=WaitError(message=error.message))
         with contextlib.suppress(ConnectionResetError):
-            await response.write(to_json(request, answer) + b"\n")
+            await response.write(to_json(request, respond) + b"\n")
         return response
 
     async def remove(self, request: web.Request) -> web.StreamResponse:
         response = empty()
 
-        async def answer() -> None:
+        async def respond() -> None:
             response.headers.update(request[HEADERS])
             with contextlib.suppress(ConnectionResetError):
                 await response.prepare(request)
@@ -278,7 +278,7 @@ class ContainerRoutes:
             force=flag(request, "force"),
             volumes=flag(request, "v"),
             link=flag(request, "link"),
-            answer=answer,
+            respond=respond,
         )
         return response
 

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from api.server.http import RawStream, Route, empty, hijack, read_json, reply, version_of
 from api.server.queries import screen
-from api.types.exec import ExecAnswer, ExecBody, ExecInspect, ExecStartBody
+from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
 
 
 class ExecSession(Protocol):
@@ -25,7 +25,7 @@ class ExecSession(Protocol):
 class ExecBackend(Protocol):
     """The engine's execs."""
 
-    async def create(self, ref: str, body: ExecBody) -> ExecAnswer: ...
+    async def create(self, ref: str, body: ExecBody) -> ExecResponse: ...
 
     async def start(
         self, exec_id: str, *, detach: bool, tty: bool, console_size: list[int] | None = None

@@ -24,7 +24,7 @@ from api.server.http import (
     text,
     version_of,
 )
-from api.server.platforms import asked_platform, asked_platforms
+from api.server.platforms import requested_platform, requested_platforms
 from api.server.queries import boolean
 from api.server.requestkeys import VERSION
 from api.server.streams import Drives, Report, streamed
@@ -130,7 +130,7 @@ class ImageRoutes:
         return reply(request, summaries(found, version))
 
     async def inspect(self, request: web.Request) -> web.StreamResponse:
-        wanted = asked_platform(request, (1, 49))
+        wanted = requested_platform(request, (1, 49))
         manifests = version_of(request) >= (1, 48) and boolean(request, "manifests")
         if wanted and manifests:
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
@@ -144,7 +144,7 @@ class ImageRoutes:
         return reply(request, found)
 
     async def history(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, self._backend.history(_name(request), asked_platform(request, (1, 48))))
+        return reply(request, self._backend.history(_name(request), requested_platform(request, (1, 48))))
 
     async def tag(self, request: web.Request) -> web.StreamResponse:
         await self._backend.tag(_name(request), text(request, "repo"), text(request, "tag"))
@@ -152,7 +152,7 @@ class ImageRoutes:
 
     async def remove(self, request: web.Request) -> web.StreamResponse:
         force, prune = flag(request, "force"), not flag(request, "noprune")
-        platforms = asked_platforms(request, "platforms", (1, 50))
+        platforms = requested_platforms(request, "platforms", (1, 50))
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
         platform = "".join(platforms)
@@ -164,7 +164,7 @@ class ImageRoutes:
     # --- archives -----------------------------------------------------------------------------------------------
 
     async def load(self, request: web.Request) -> web.StreamResponse:
-        quiet, platform = flag(request, "quiet"), asked_platform(request, (1, 48))
+        quiet, platform = flag(request, "quiet"), requested_platform(request, (1, 48))
         body = request.content.iter_chunked(_CHUNK)
         # Clients of `load` look for an archive's error in the stream.
         return await streamed(
@@ -181,7 +181,7 @@ class ImageRoutes:
         return await self._save(request, request.query.getall("names", []))
 
     async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
-        platform = asked_platform(request, (1, 48))
+        platform = requested_platform(request, (1, 48))
         layout = version_of(request) >= (1, 25)
         return await _tarball(request, self._backend.save(names, layout=layout, platform=platform))
 

@@ -92,8 +92,8 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
         body = await read_json(request, NetworkConnect)
         members.get(_container(body.container))  # as with dockerd, a missing container is told before a missing network
         network = await backend.joinable(request.match_info["name"])
-        wish = endpoint(body.endpoint_config, version_of(request))
-        await members.connect_network(_container(body.container), network, wish)
+        settings = endpoint(body.endpoint_config, version_of(request))
+        await members.connect_network(_container(body.container), network, settings)
         return empty(200)
 
     async def disconnect(request: web.Request) -> web.StreamResponse:

@@ -13,14 +13,14 @@ from api.server.http import Route, raw_stream, reply
 def routes(backend: ClusterBackend) -> list[Route]:
     """The routes of this area."""
 
-    async def picture(request: web.Request) -> web.StreamResponse:
-        async with aclosing(backend.control().picture()) as messages:
+    async def overview(request: web.Request) -> web.StreamResponse:
+        async with aclosing(backend.control().overview()) as messages:
             response = await raw_stream(request, "application/x-ndjson")
             async for message in messages:
                 await response.write(message + b"\n")
         return response
 
-    async def troubles(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.control().troubles())
+    async def problems(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.control().problems())
 
-    return [Route("GET", "/swarm/picture", picture), Route("GET", "/swarm/troubles", troubles)]
+    return [Route("GET", "/swarm/picture", overview), Route("GET", "/swarm/troubles", problems)]

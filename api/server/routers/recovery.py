@@ -26,7 +26,7 @@ class Rebuilt(Api):
     """No record is missing, or an operator has accepted the loss."""
 
 
-class Unknown(Api):
+class UnknownContainer(Api):
     """A directory or process of a container without a record."""
 
     id: str
@@ -40,7 +40,7 @@ class Losses(Api):
     """All losses of this host."""
 
     rebuilt: list[Rebuilt]
-    unknown: list[Unknown]
+    unknown: list[UnknownContainer]
 
 
 class Removal(Api):
@@ -65,7 +65,7 @@ def routes(backend: RecoveryBackend) -> list[Route]:
         return reply(request, await backend.losses())
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        wish = await read_json(request, Removal)
-        return reply(request, await backend.remove_unknown(wish.ids, everything=wish.all))
+        body = await read_json(request, Removal)
+        return reply(request, await backend.remove_unknown(body.ids, everything=body.all))
 
     return [Route("GET", "/debug/losses", losses), Route("POST", "/debug/losses/remove", remove)]

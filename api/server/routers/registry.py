@@ -13,7 +13,7 @@ from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.http import Route, auth_config, filters, integer, reply, text, version_of
-from api.server.platforms import asked_platform
+from api.server.platforms import requested_platform
 from api.server.streams import Drives, Report, streamed
 from api.types.auth import AuthConfig
 from api.types.distribution import Distribution
@@ -40,7 +40,7 @@ class RegistryBackend(Protocol):
         auth: AuthConfig | None,
         report: Report,
         *,
-        told: bool = False,
+        announced: bool = False,
         platform: str = "",
     ) -> None: ...
 
@@ -105,14 +105,14 @@ class RegistryRoutes:
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         name, tag, auth = _name(request), text(request, "tag"), auth_config(request)
-        platform = asked_platform(request, (1, 46))
+        platform = requested_platform(request, (1, 46))
         if platform:  # a missing one is a status, and no error in the stream
             self._drives.inspect(f"{name}:{tag}" if tag else name, platform)
-        told = version_of(request) >= (1, 25)  # the document of 1.24 has a status for a missing image
+        announced = version_of(request) >= (1, 25)  # the document of 1.24 has a status for a missing image
         return await streamed(
             request,
             self._drives,
-            lambda report: self._backend.push(name, tag, auth, report, told=told, platform=platform),
+            lambda report: self._backend.push(name, tag, auth, report, announced=announced, platform=platform),
         )
 
     async def distribution(self, request: web.Request) -> web.StreamResponse:

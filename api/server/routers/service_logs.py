@@ -30,15 +30,17 @@ def routes(backend: ClusterBackend) -> list[Route]:
         options = _options(request)
         service = await backend.control().get_service(request.match_info["id"])
         wanted = _wanted(options, service_id=service.id)
-        return await answer(request, options, wanted, tty=service.spec.task_template.container_spec.tty)
+        return await respond(request, options, wanted, tty=service.spec.task_template.container_spec.tty)
 
     async def of_task(request: web.Request) -> web.StreamResponse:
         options = _options(request)
         task = await backend.control().get_task(request.match_info["id"])
         wanted = _wanted(options, service_id=task.service_id, task_id=task.id)
-        return await answer(request, options, wanted, tty=task.spec.container_spec.tty)
+        return await respond(request, options, wanted, tty=task.spec.container_spec.tty)
 
-    async def answer(request: web.Request, options: LogOptions, wanted: LogsWanted, *, tty: bool) -> web.StreamResponse:
+    async def respond(
+        request: web.Request, options: LogOptions, wanted: LogsWanted, *, tty: bool
+    ) -> web.StreamResponse:
         async with aclosing(backend.control().logs(wanted)) as messages:
             await anext(messages)  # a failure before the first line is an HTTP status
             pieces = output(messages, options, wanted.service_id, framed=not tty)
@@ -76,18 +78,18 @@ async def output(
     messages: AsyncIterator[LogsMessage], options: LogOptions, service_id: str, *, framed: bool
 ) -> AsyncGenerator[bytes, None]:
     """The client's bytes. An error after the first of them is told in the stream."""
-    trouble = ""
+    problem = ""
     try:
         async for message in messages:
             data = b"".join(_lines(piece, options, service_id, framed=framed) for piece in message.pieces)
             if data:
                 yield data
-            trouble = message.incomplete
+            problem = message.incomplete
     except ShoalError as error:
-        trouble = error.message
-    if trouble:
-        told = f"Error grabbing logs: {trouble}\n".encode()
-        yield frame(SYSTEM, told) if framed else told
+        problem = error.message
+    if problem:
+        text = f"Error grabbing logs: {problem}\n".encode()
+        yield frame(SYSTEM, text) if framed else text
 
 
 def _lines(piece: LogPiece, options: LogOptions, service_id: str, *, framed: bool) -> bytes:

@@ -12,7 +12,7 @@ from api.errors import InvalidArgument, ShoalError
 from api.server.http import Route, filters, raw_stream, read_json, reply, text, to_json, version_of
 from api.types.auth import AuthConfig
 from api.types.event import EventMessage
-from api.types.system import SEVERAL_PLATFORMS, AuthAnswer, SystemInfo, VersionInfo
+from api.types.system import SEVERAL_PLATFORMS, AuthResponse, SystemInfo, VersionInfo
 from base.clock import parse_time
 
 EVENT_FILTERS = ("container", "event", "image", "label", "type", "volume", "network", "daemon", "plugin",
@@ -101,7 +101,7 @@ def routes(backend: SystemBackend) -> list[Route]:
         config = await read_json(request, AuthConfig)
         token = await backend.check_auth(config)
         # The document also allows an empty 204, which no docker CLI can read.
-        return reply(request, AuthAnswer(status="Login Succeeded", identity_token=token))
+        return reply(request, AuthResponse(status="Login Succeeded", identity_token=token))
 
     return [
         Route("GET", "/_ping", ping),

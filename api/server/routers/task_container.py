@@ -21,7 +21,7 @@ from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.backends import ClusterBackend
 from api.server.http import RawStream, Route, body_of, hijack, reply, version_of
 from api.server.requestkeys import HEADERS, STREAMING
-from api.types.tunnel import VisitStream
+from api.types.tunnel import TunnelStream
 from api.wire import versions
 
 HEAD_BYTES_MAX = 64 * 1024
@@ -43,22 +43,22 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def of_container(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
-        async with backend.control().visit(task) as (container_id, visit):
-            return await _answer(request, await _ask(request, visit, f"containers/{container_id}/{what}"), visit)
+        async with backend.control().tunnel(task) as (container_id, tunnel):
+            return await _response(request, await _ask(request, tunnel, f"containers/{container_id}/{what}"), tunnel)
 
     async def of_exec(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
-        async with backend.control().visit(task) as (_, visit):
-            return await _answer(request, await _ask(request, visit, f"{_exec(request)}/{what}"), visit)
+        async with backend.control().tunnel(task) as (_, tunnel):
+            return await _response(request, await _ask(request, tunnel, f"{_exec(request)}/{what}"), tunnel)
 
     async def start(request: web.Request) -> web.StreamResponse:
         body = await body_of(request)
-        async with backend.control().visit(request.match_info["id"]) as (_, visit):
-            head = await _ask(request, visit, f"{_exec(request)}/start", body)
+        async with backend.control().tunnel(request.match_info["id"]) as (_, tunnel):
+            head = await _ask(request, tunnel, f"{_exec(request)}/start", body)
             if head.status != 200 or _says(body, "Detach"):
-                return await _answer(request, head, visit)
+                return await _response(request, head, tunnel)
             connection = await hijack(request, framed=not _says(body, "Tty"))
-            await _join(connection, head.rest, visit)
+            await _join(connection, head.rest, tunnel)
             return connection.response
 
     return [
@@ -78,11 +78,11 @@ async def _moved(request: web.Request) -> web.StreamResponse:
     """Lead a client on from the old path, with its method and body."""
     version, _, rest = request.rel_url.raw_path.partition("/tasks/")
     task, kind, page = rest.split("/", 2)
-    place = f"{version}/{'containers' if kind == 'container' else kind}/task/{task}/{page}"
+    path = f"{version}/{'containers' if kind == 'container' else kind}/task/{task}/{page}"
     query = request.rel_url.raw_query_string
-    answer = reply(request, {"message": f"this page is at {place}"}, status=307)
-    answer.headers["Location"] = place + (f"?{query}" if query else "")
-    return answer
+    response = reply(request, {"message": f"this page is at {path}"}, status=307)
+    response.headers["Location"] = path + (f"?{query}" if query else "")
+    return response
 
 
 def _exec(request: web.Request) -> str:
@@ -90,7 +90,7 @@ def _exec(request: web.Request) -> str:
     return f"exec/{urllib.parse.quote(request.match_info['exec'], safe='')}"
 
 
-async def _ask(request: web.Request, visit: VisitStream, path: str, body: bytes | None = None) -> Head:
+async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: bytes | None = None) -> Head:
     """Send the request on, to another path. HTTP/1.0: the answer ends with the connection, and has no chunks."""
     if body is None:
         body = await body_of(request)
@@ -98,19 +98,19 @@ async def _ask(request: web.Request, visit: VisitStream, path: str, body: bytes 
     target = f"/v{versions.text(version_of(request))}/{path}" + (f"?{query}" if query else "")
     kind = f"Content-Type: {JSON}\r\n" if body else ""
     head = f"{request.method} {target} HTTP/1.0\r\nHost: shoald\r\n{kind}Content-Length: {len(body)}\r\n\r\n"
-    await visit.write(head.encode() + body)
-    answer = b""
-    while b"\r\n\r\n" not in answer:
-        data = await visit.read()
-        answer += data
-        if not data or len(answer) > HEAD_BYTES_MAX:
+    await tunnel.write(head.encode() + body)
+    response = b""
+    while b"\r\n\r\n" not in response:
+        data = await tunnel.read()
+        response += data
+        if not data or len(response) > HEAD_BYTES_MAX:
             raise Unavailable("the task's node gave no answer")
-    lines, _, rest = answer.partition(b"\r\n\r\n")
+    lines, _, rest = response.partition(b"\r\n\r\n")
     status, content = _STATUS.match(lines), _KIND.search(lines)
     return Head(int(status[1]) if status else 502, content[1].decode() if content else "", rest)
 
 
-async def _answer(request: web.Request, head: Head, visit: VisitStream) -> web.StreamResponse:
+async def _response(request: web.Request, head: Head, tunnel: TunnelStream) -> web.StreamResponse:
     """Hand the answer on during its arrival."""
     response = web.StreamResponse(status=head.status)
     if head.kind:
@@ -118,27 +118,27 @@ async def _answer(request: web.Request, head: Head, visit: VisitStream) -> web.S
     request[STREAMING] = response
     response.headers.update(request[HEADERS])
     await response.prepare(request)
-    data = head.rest or await visit.read()
+    data = head.rest or await tunnel.read()
     while data:
         await response.write(data)
-        data = await visit.read()
+        data = await tunnel.read()
     return response
 
 
-async def _join(connection: RawStream, first: bytes, visit: VisitStream) -> None:
+async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> None:
     """Both ways, until the command has ended or the client is gone."""
 
     async def up() -> None:
         data = b"-"
         while data:
             data = await connection.read()
-            await visit.write(data)
+            await tunnel.write(data)
 
     async def down() -> None:
-        data = first or await visit.read()
+        data = first or await tunnel.read()
         while data:
             await connection.write(data)
-            data = await visit.read()
+            data = await tunnel.read()
 
     try:
         async with asyncio.TaskGroup() as group:

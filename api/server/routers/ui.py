@@ -11,30 +11,30 @@ from api.server.http import Route, read_json, reply
 from api.types.base import Api
 
 
-class PageUser(Api):
+class UiUser(Api):
     """The key's user, unless a certificate names him. The log names him with each of his changes."""
 
     user: str = ""
 
 
-class PageKey(Api):
+class UiKey(Api):
     """`key` opens the page at `address` once, soon."""
 
     address: str
     key: str
 
 
-class PageBackend(Protocol):
-    def new_key(self, user: str) -> PageKey:
+class UiKeyBackend(Protocol):
+    def new_key(self, user: str) -> UiKey:
         """Raises NotFound if this daemon serves no page."""
         ...
 
 
-def routes(backend: PageBackend) -> list[Route]:
+def routes(backend: UiKeyBackend) -> list[Route]:
     """The routes of this area."""
 
     async def new_key(request: web.Request) -> web.StreamResponse:
-        said = (await read_json(request, PageUser, optional=True)).user
+        said = (await read_json(request, UiUser, optional=True)).user
         return reply(request, backend.new_key(user_of(request) or said), status=201)
 
     return [Route("POST", "/ui/keys", new_key)]

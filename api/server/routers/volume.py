@@ -12,7 +12,7 @@ from api.server.http import Route, empty, filters, flag, read_json, reply, versi
 from api.types.since import Version
 from api.types.volume import ANONYMOUS, Volume, VolumeCreate, VolumeList, VolumePruneReport
 
-TOLD_APART: Version = (1, 42)
+DISTINGUISHED: Version = (1, 42)
 """From here on clients know anonymous volumes by their label, and a prune spares named volumes."""
 
 
@@ -50,7 +50,7 @@ def routes(backend: VolumeBackend) -> list[Route]:
 
     async def prune(request: web.Request) -> web.StreamResponse:
         wanted = filters(request)
-        if version_of(request) < TOLD_APART:
+        if version_of(request) < DISTINGUISHED:
             wanted["all"] = ["true"]
         return reply(request, await backend.prune(wanted))
 
@@ -70,6 +70,6 @@ def routes(backend: VolumeBackend) -> list[Route]:
 
 def _known_to(version: Version, volume: Volume) -> Volume:
     """Older clients have never seen the label of anonymous volumes."""
-    if version < TOLD_APART and volume.labels:
+    if version < DISTINGUISHED and volume.labels:
         volume.labels = {key: value for key, value in volume.labels.items() if key != ANONYMOUS} or None
     return volume

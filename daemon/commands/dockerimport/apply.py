@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError
-from daemon.commands.dockerimport.containers import container_wish
+from daemon.commands.dockerimport.containers import create_request
 from daemon.commands.dockerimport.layers import Layer, image_archive
 from daemon.commands.dockerimport.owners import Owner, moved
-from daemon.commands.dockerimport.plan import Plan, There
-from daemon.commands.dockerimport.report import Teller
-from daemon.commands.dockerimport.source import Container, Image, Kind, Left, Network, Source, Volume
+from daemon.commands.dockerimport.plan import Existing, Plan
+from daemon.commands.dockerimport.report import Reporter
+from daemon.commands.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
 from daemon.commands.dockerimport.target import Engine
 from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.tree import Copying, copy_tree, remove_tree
@@ -46,11 +46,11 @@ def alone(engine: Engine) -> Iterator[None]:
         os.close(descriptor)
 
 
-def look(engine: Engine) -> There:
+def look(engine: Engine) -> Existing:
     """The engine's objects, without half-made ones of an earlier import."""
     images = [engine.get(f"/images/{each['Id']}/json") for each in engine.get("/images/json")]
     volumes = engine.get("/volumes")["Volumes"] or []
-    return There(
+    return Existing(
         images={each["Id"] for each in images},
         # No user has chosen the built-in image: it gives its name away.
         tags={tag: each["Id"] for each in images if each["Comment"] != BUILT_IN for tag in each["RepoTags"] or []},
@@ -64,24 +64,24 @@ def look(engine: Engine) -> There:
 
 def _is_empty(volume: Mapping[str, object]) -> bool:
     """Whether the volume has an empty directory of its own. A volume with options has its data elsewhere."""
-    place = volume.get("Mountpoint")
-    if volume.get("Driver") != "local" or volume.get("Options") or not place:
+    path = volume.get("Mountpoint")
+    if volume.get("Driver") != "local" or volume.get("Options") or not path:
         return False
     with contextlib.suppress(OSError):
-        return not os.listdir(str(place))
+        return not os.listdir(str(path))
     return False
 
 
-class Carrier:
+class Importer:
     """Takes the steps one after the other; a failure is reported, and the rest goes on."""
 
     def __init__(
         self,
         engine: Engine,
         source: Source,
-        there: There,
+        there: Existing,
         layers: LayersOf,
-        tell: Teller,
+        reporter: Reporter,
         interfaces: Callable[[], Collection[str]] = lambda: os.listdir("/sys/class/net"),
         roots: tuple[Owner, Owner] = ((0, 0), (0, 0)),
     ) -> None:
@@ -90,14 +90,14 @@ class Carrier:
         self._layers = layers
         self._known = set(there.layers)
         self._before = there.volumes
-        self._tell = tell
+        self._reporter = reporter
         self._roots = roots
         self._interfaces = interfaces
         self._names = {each.id: each.name for each in source.networks}
         self._names |= {each.id: each.name for each in source.containers}
         self._used = {mount.source for each in source.containers if each.running for mount in each.mounts}
         self.done: list[tuple[Kind, str]] = []
-        self.failed: list[Left] = []
+        self.failed: list[Skipped] = []
         self._missing: set[str] = set()
         """Volumes without their data."""
 
@@ -115,12 +115,12 @@ class Carrier:
             self._one("container", container.name, partial(self._container, container))
 
     def _one(self, kind: Kind, name: str, carry: Callable[[], None]) -> None:
-        self._tell.begin(kind, name)
+        self._reporter.begin(kind, name)
         try:
             carry()
         except (ShoalError, OSError, RecursionError) as error:
-            self.failed.append(Left(kind, name, str(error), damaged=True))
-            self._tell.failed(str(error))
+            self.failed.append(Skipped(kind, name, str(error), damaged=True))
+            self._reporter.failed(str(error))
             if kind == "volume":
                 self._missing.add(name)
         else:
@@ -139,7 +139,7 @@ class Carrier:
             self._engine.get(f"/images/{image.id}/json")
         except NotFound:
             pieces = image_archive(image, self._layers(image), tags, self._known)
-            self._engine.load(self._tell.counted(pieces))
+            self._engine.load(self._reporter.counted(pieces))
             self._known.update(image.diff_ids)
             return
         for tag in tags:
@@ -147,22 +147,22 @@ class Carrier:
             self._engine.post(f"/images/{image.id}/tag", repo=repository, tag=word)
 
     def _volume(self, volume: Volume) -> None:
-        wish = {"Name": volume.name, "Driver": "local", "DriverOpts": volume.options, "Labels": volume.labels}
-        made = self._engine.post("/volumes/create", wish)
+        body = {"Name": volume.name, "Driver": "local", "DriverOpts": volume.options, "Labels": volume.labels}
+        made = self._engine.post("/volumes/create", body)
         if volume.data is None:
-            self._tell.note("its options say where its data is: nothing was copied")
+            self._reporter.note("its options say where its data is: nothing was copied")
             return
         if volume.linked:
-            self._tell.note(f"a link leads to its data: {volume.linked}")
+            self._reporter.note(f"a link leads to its data: {volume.linked}")
         if self._engine.get("/containers/json", filters={"volume": [volume.name]}):
             raise Conflict("it is there, empty, and a running container uses it")
         if volume.name in self._used:
-            self._tell.note("a running container uses it there: it may have been caught in the middle of a change")
+            self._reporter.note("a running container uses it there: it may have been caught in the middle of a change")
         try:
             self._fill(
                 volume.data,
                 Path(made["Mountpoint"]),
-                Copying(live=True, owner=moved(*self._roots), tell=self._tell.count),
+                Copying(live=True, owner=moved(*self._roots), on_progress=self._reporter.count),
             )
         except BaseException:
             if volume.name not in self._before:  # or a program would begin anew in an empty volume
@@ -171,7 +171,7 @@ class Carrier:
             raise
 
     def _network(self, network: Network) -> None:
-        wish = dict(network.wish)
+        body = dict(network.create_body)
         if network.bridge in self._interfaces():
             # With the same subnet on two bridges, the host would send the other bridge's packets to the older bridge.
             if not network.free_subnet:
@@ -179,19 +179,21 @@ class Carrier:
                     f"dockerd's interface {network.bridge} still has its subnet: when dockerd is stopped, "
                     f"`ip link delete {network.bridge}` takes it away, and dockerd makes it again when it starts"
                 )
-            wish["IPAM"] = {**wish["IPAM"], "Config": []}
-            self._tell.note(f"it has another subnet than there, for dockerd's interface {network.bridge} is still up")
-        self._engine.post("/networks/create", wish)
+            body["IPAM"] = {**body["IPAM"], "Config": []}
+            self._reporter.note(
+                f"it has another subnet than there, for dockerd's interface {network.bridge} is still up"
+            )
+        self._engine.post("/networks/create", body)
 
     def _container(self, container: Container) -> None:
         if missing := sorted(self._missing & {mount.source for mount in container.mounts}):
             raise NotFound(f"the data of its volume {missing[0]} is not here")
         image = self._image_name(container)
         passing = HALF_MADE + container.id[:12]
-        made = self._engine.post("/containers/create", container_wish(container, image, self._names), name=passing)
+        made = self._engine.post("/containers/create", create_request(container, image, self._names), name=passing)
         try:
             data = self._engine.get(f"/containers/{made['Id']}/json")["GraphDriver"]["Data"]
-            how = Copying(live=True, overlay=True, owner=moved(self._roots[0]), tell=self._tell.count)
+            how = Copying(live=True, overlay=True, owner=moved(self._roots[0]), on_progress=self._reporter.count)
             self._fill(container.upper, Path(data["UpperDir"]), how)
             self._engine.post(f"/containers/{made['Id']}/rename", name=container.name)
         except BaseException:
@@ -199,7 +201,7 @@ class Carrier:
                 self._engine.delete(f"/containers/{made['Id']}", force=1)
             raise
         if container.running:
-            self._tell.note("it runs there, and is stopped here")
+            self._reporter.note("it runs there, and is stopped here")
 
     def _image_name(self, container: Container) -> str:
         """The name for the container's image: the user's, if that name means the same image here. Raises NotFound."""

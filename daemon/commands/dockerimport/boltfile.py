@@ -37,18 +37,18 @@ class Bucket:
     Reading a damaged file raises InvalidArgument.
     """
 
-    def __init__(self, file: _File | None = None, place: bytes = b"") -> None:
-        """`place`: the value naming the bucket. Without a file the bucket is empty."""
+    def __init__(self, file: _File | None = None, offset: bytes = b"") -> None:
+        """`offset`: the value naming the bucket. Without a file the bucket is empty."""
         self._file = file
-        self._place = place
+        self._offset = offset
 
     def items(self) -> Iterator[tuple[bytes, bytes | Bucket]]:
         if self._file is None:
             return
         try:
-            root, _ = _BUCKET.unpack_from(self._place)
+            root, _ = _BUCKET.unpack_from(self._offset)
             walk = _Walk(self._file)
-            found = walk.page(root, _DEPTH_MAX) if root else walk.elements(self._place[_BUCKET.size :], _DEPTH_MAX)
+            found = walk.page(root, _DEPTH_MAX) if root else walk.elements(self._offset[_BUCKET.size :], _DEPTH_MAX)
             for key, value, is_bucket in found:
                 yield key, Bucket(self._file, value) if is_bucket else value
         except struct.error:
@@ -111,35 +111,35 @@ class _Walk:
                 _, _, below = _BRANCH_ELEMENT.unpack_from(page, _HEAD.size + number * _BRANCH_ELEMENT.size)
                 yield from self.page(below, depth - 1)
                 continue
-            place = _HEAD.size + number * _LEAF_ELEMENT.size
-            flags, offset, key_size, size = _LEAF_ELEMENT.unpack_from(page, place)
-            start = place + offset + key_size
+            position = _HEAD.size + number * _LEAF_ELEMENT.size
+            flags, offset, key_size, size = _LEAF_ELEMENT.unpack_from(page, position)
+            start = position + offset + key_size
             if start + size > len(page):
                 raise InvalidArgument("a value of the file ends behind its page")
-            yield page[place + offset : start], page[start : start + size], bool(flags & _IS_BUCKET)
+            yield page[position + offset : start], page[start : start + size], bool(flags & _IS_BUCKET)
 
 
 def _newest(data: bytes) -> _File:
     """The file after its last finished transaction. The second meta page tells the page size by its own place."""
-    found = [file for place in (0, *_places()) if (file := _meta(data, place)) is not None]
+    found = [file for offset in (0, *_offsets()) if (file := _meta(data, offset)) is not None]
     if not found:
         raise InvalidArgument("the file has no meta page that is whole")
     return max(found, key=lambda file: file.transaction)
 
 
-def _places() -> Iterator[int]:
+def _offsets() -> Iterator[int]:
     size, last = _PAGE_SIZES
     while size <= last:
         yield size
         size *= 2
 
 
-def _meta(data: bytes, place: int) -> _File | None:
-    start = place + _HEAD.size
+def _meta(data: bytes, offset: int) -> _File | None:
+    start = offset + _HEAD.size
     if len(data) < start + _META.size:
         return None
     magic, version, page_size, _, root, _, _, _, transaction, checksum = _META.unpack_from(data, start)
-    if (magic, version) != (_MAGIC, _VERSION) or place not in (0, page_size):
+    if (magic, version) != (_MAGIC, _VERSION) or offset not in (0, page_size):
         return None
     if checksum != fnv(data[start : start + _META.size - 8]):
         return None

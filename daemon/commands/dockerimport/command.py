@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from api.errors import Cancelled, Forbidden, Upstream
-from daemon.commands.dockerimport.apply import Carrier, alone, look
+from daemon.commands.dockerimport.apply import Importer, alone, look
 from daemon.commands.dockerimport.dataroot import DataRoot
 from daemon.commands.dockerimport.owners import root_of
 from daemon.commands.dockerimport.plan import planned
-from daemon.commands.dockerimport.report import Teller, summary
+from daemon.commands.dockerimport.report import Reporter, summary
 from daemon.commands.dockerimport.source import KINDS
 from daemon.commands.dockerimport.target import Engine
 from daemon.hosts import DEFAULT_HOST
@@ -34,28 +34,28 @@ def main(words: Sequence[str]) -> str:
     if os.geteuid() != 0:
         raise Forbidden("import-docker needs to be run as root: it reads and writes files of both engines")
     kinds = [kind for kind in KINDS if getattr(given, f"{kind}s")] or list(KINDS)
-    place = data_root(given.source)
-    root = DataRoot(place, given.containerd)
+    path = data_root(given.source)
+    root = DataRoot(path, given.containerd)
     engine = Engine(given.host)
     with contextlib.nullcontext() if given.dry_run else alone(engine):
         source = root.read()
         there = look(engine)
         plan = planned(source, there, kinds)
         if given.dry_run:
-            wishes = [f"would come over: {line}" for line in plan.lines()] or ["nothing would come over"]
-            return "\n".join([*wishes, *summary([], plan.left).splitlines()[1:]])
-        roots = root_of(str(place)), root_of(engine.get("/info")["DockerRootDir"])
-        carrier = Carrier(engine, source, there, root.layers, Teller(sys.stdout, len(plan.lines())), roots=roots)
+            lines = [f"would come over: {line}" for line in plan.lines()] or ["nothing would come over"]
+            return "\n".join([*lines, *summary([], plan.left).splitlines()[1:]])
+        roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
+        importer = Importer(engine, source, there, root.layers, Reporter(sys.stdout, len(plan.lines())), roots=roots)
         try:
-            carrier.carry(plan)
+            importer.carry(plan)
         except KeyboardInterrupt:
             raise Cancelled("broken off; the same command goes on from here") from None
-    told = summary(carrier.done, [*plan.left, *carrier.failed])
-    failed = len(carrier.failed) + sum(each.damaged for each in plan.left)
+    text = summary(importer.done, [*plan.left, *importer.failed])
+    failed = len(importer.failed) + sum(each.damaged for each in plan.left)
     if failed:
-        sys.stdout.write(told + "\n")
+        sys.stdout.write(text + "\n")
         raise Upstream("not all came over; the same command tries again what failed")
-    return told
+    return text
 
 
 def data_root(source: str) -> Path:

@@ -14,7 +14,7 @@ from api.errors import InvalidArgument, NotFound
 from daemon.commands.dockerimport.boltfile import Bucket, opened
 from daemon.commands.dockerimport.files import content, each_of, hex_digits
 from daemon.commands.dockerimport.layers import Layer
-from daemon.commands.dockerimport.source import Image, Left
+from daemon.commands.dockerimport.source import Image, Skipped
 from worker.engine.files import limits
 from worker.engine.images.manifest import Manifest, choose_platform, parse_manifest
 from worker.engine.images.model import parse_config
@@ -53,14 +53,14 @@ class Containerd:
         except InvalidArgument:
             return True
 
-    def images(self, left: list[Left]) -> Sequence[Image]:
+    def images(self, left: list[Skipped]) -> Sequence[Image]:
         named: dict[str, list[str]] = {}
         try:
             for name, record in self._moby.at(b"images").buckets():
                 digest = dict(record.at(b"target").values()).get(b"digest", b"").decode(errors="replace")
                 named.setdefault(digest, []).append(name.decode(errors="replace"))
         except InvalidArgument as error:
-            left.append(Left("image", "meta.db", f"names of images can't be read: {error}", damaged=True))
+            left.append(Skipped("image", "meta.db", f"names of images can't be read: {error}", damaged=True))
         return each_of("image", sorted(named), lambda digest: self._image(digest, named[digest]), left)
 
     def _image(self, digest: str, names: Sequence[str]) -> Image:
@@ -125,8 +125,8 @@ class Blob:
 def varint(data: bytes) -> int:
     """Seven bits a byte, the lowest first."""
     value = 0
-    for place, byte in enumerate(data[:_ID_BYTES]):
-        value |= (byte & 0x7F) << 7 * place
+    for position, byte in enumerate(data[:_ID_BYTES]):
+        value |= (byte & 0x7F) << 7 * position
         if byte < 0x80:
             break
     return value

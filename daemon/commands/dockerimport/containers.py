@@ -18,7 +18,7 @@ _KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 _SHORT_ID = 12
 
 
-def container_wish(container: Container, image: str, names: Mapping[str, str]) -> dict[str, Any]:
+def create_request(container: Container, image: str, names: Mapping[str, str]) -> dict[str, Any]:
     """`image`: the target's name for the image. `names`: of all containers and networks of the source, by id."""
     config = {key: value for key, value in container.config.items() if value is not None}
     # A single empty word keeps the image's entrypoint away from a container without any.
@@ -77,19 +77,19 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
     # All mounts from other containers are among the mounts by now.
     host.pop("VolumesFrom", None)
     host["Mounts"] = [_named(each, container.mounts) for each in host.get("Mounts") or []]
-    told = {_place(bind) for bind in host.get("Binds") or []} | {each.get("Target") for each in host["Mounts"]}
+    targets = {_target(bind) for bind in host.get("Binds") or []} | {each.get("Target") for each in host["Mounts"]}
     host["Binds"] = [
         *(host.get("Binds") or []),
         *(
             f"{each.source}:{each.place}{'' if each.writable else ':ro'}"
             for each in container.mounts
-            if each.kind in ("volume", "bind") and each.place not in told
+            if each.kind in ("volume", "bind") and each.place not in targets
         ),
     ]
     return host
 
 
-def _place(bind: str) -> str:
+def _target(bind: str) -> str:
     """Where a text of `Binds` is mounted: `SOURCE:PLACE[:OPTIONS]`, or a place alone."""
     parts = bind.split(":")
     return (parts[1] if len(parts) > 1 else parts[0]).rstrip("/") or "/"

@@ -18,7 +18,7 @@ from daemon.commands.dockerimport import containerd, networks, overlay2
 from daemon.commands.dockerimport.boltfile import opened
 from daemon.commands.dockerimport.files import content, each_of, hex_digits, names_in
 from daemon.commands.dockerimport.layers import Layer
-from daemon.commands.dockerimport.source import Container, Image, Left, MountPoint, Network, Source, Volume
+from daemon.commands.dockerimport.source import Container, Image, MountPoint, Network, Skipped, Source, Volume
 from worker.engine.containers.config.names import check_name
 from worker.engine.images import documents
 from worker.engine.volumes.options import LOCAL
@@ -75,7 +75,7 @@ class Store(Protocol):
     @property
     def there(self) -> bool: ...
 
-    def images(self, left: list[Left]) -> Sequence[Image]:
+    def images(self, left: list[Skipped]) -> Sequence[Image]:
         """All images; unreadable images go to `left`."""
 
     def layers(self, image: Image) -> Sequence[Layer]:
@@ -106,7 +106,7 @@ class DataRoot:
 
     def read(self) -> Source:
         """The whole content."""
-        left: list[Left] = []
+        left: list[Skipped] = []
         return Source(
             images=self._images(left),
             volumes=self._volumes(left),
@@ -119,7 +119,7 @@ class DataRoot:
         """Lowest first. Raises InvalidArgument, OSError."""
         return self._homes[image.id].layers(image)
 
-    def _images(self, left: list[Left]) -> Sequence[Image]:
+    def _images(self, left: list[Skipped]) -> Sequence[Image]:
         """Of an image or tag in both stores, containerd's counts: dockerd's newer store."""
         found: list[Image] = []
         tags: set[str] = set()
@@ -127,7 +127,7 @@ class DataRoot:
             if driver != overlay2.DRIVER and names_in(self._root / "image" / driver / "imagedb/content/sha256"):
                 why = "they can't be read: take them from their dockerd by docker save"
                 # Beside a readable store, such images are leftovers from earlier days.
-                left.append(Left("image", f"of storage driver {driver}", why, damaged=not self._stores))
+                left.append(Skipped("image", f"of storage driver {driver}", why, damaged=not self._stores))
         for store in reversed(self._stores.values()):
             for image in store.images(left):
                 self._ids[image.called or image.id] = image.id
@@ -139,7 +139,7 @@ class DataRoot:
 
     # --- volumes -------------------------------------------------------------------------------------------------
 
-    def _volumes(self, left: list[Left]) -> Sequence[Volume]:
+    def _volumes(self, left: list[Skipped]) -> Sequence[Volume]:
         """With labels and options, kept in a single file for all volumes."""
         known: Mapping[str, bytes] = {}
         try:
@@ -149,19 +149,19 @@ class DataRoot:
         except FileNotFoundError:
             pass
         except (ShoalError, OSError) as error:
-            left.append(Left("volume", "metadata.db", f"labels of volumes can't be read: {error}", damaged=True))
+            left.append(Skipped("volume", "metadata.db", f"labels of volumes can't be read: {error}", damaged=True))
         names = sorted({*names_in(self._root / "volumes"), *known})
         return each_of("volume", names, lambda name: self._volume(name, known.get(name, b"")), left)
 
-    def _volume(self, name: str, record: bytes) -> Volume | Left:
+    def _volume(self, name: str, record: bytes) -> Volume | Skipped:
         about = documents.decode(record, _VolumeLabels, "metadata.db") if record else _VolumeLabels()
         if about.driver not in ("", LOCAL):
-            return Left("volume", name, f"its driver keeps it: {about.driver}")
+            return Skipped("volume", name, f"its driver keeps it: {about.driver}")
         check_volume(name)
-        place = self._root / "volumes" / name
-        options = {key: value for key, value in (about.options or _mounted(place)).items() if value}
+        path = self._root / "volumes" / name
+        options = {key: value for key, value in (about.options or _mounted(path)).items() if value}
         elsewhere = bool(options.get("type") or options.get("device"))
-        data = None if elsewhere else place / "_data"
+        data = None if elsewhere else path / "_data"
         if data is None:
             return Volume(name, about.labels or {}, options, None, empty=True)
         real = data.resolve()
@@ -170,7 +170,7 @@ class DataRoot:
 
     # --- networks ------------------------------------------------------------------------------------------------
 
-    def _networks(self, left: list[Left]) -> Sequence[Network]:
+    def _networks(self, left: list[Skipped]) -> Sequence[Network]:
         try:
             data = content(self._root / "network/files/local-kv.db")
             records = [
@@ -181,7 +181,7 @@ class DataRoot:
         except FileNotFoundError:
             return []
         except (ShoalError, OSError) as error:
-            left.append(Left("network", "local-kv.db", f"networks can't be read: {error}", damaged=True))
+            left.append(Skipped("network", "local-kv.db", f"networks can't be read: {error}", damaged=True))
             return []
         numbered = {f"number {number}": record for number, record in enumerate(records, 1)}
         found = each_of("network", numbered, lambda name: networks.read(numbered[name]), left)
@@ -189,20 +189,20 @@ class DataRoot:
 
     # --- containers ----------------------------------------------------------------------------------------------
 
-    def _container(self, name: str) -> Container | Left:
+    def _container(self, name: str) -> Container | Skipped:
         directory = self._root / "containers" / hex_digits(name)
         record = documents.decode(content(directory / "config.v2.json"), _Container, "config.v2.json")
         host = documents.decode(content(directory / "hostconfig.json"), dict[str, Any], "hostconfig.json")
         called = check_name(record.name)
         if record.state.dead or record.state.removal_in_progress:
-            return Left("container", called, "it was being removed")
+            return Skipped("container", called, "it was being removed")
         if host.get("AutoRemove"):
-            return Left("container", called, "it goes when it stops (--rm)")
+            return Skipped("container", called, "it goes when it stops (--rm)")
         if "com.docker.swarm.task.id" in (record.config.get("Labels") or {}):
-            return Left("container", called, "it is a task of a swarm's service")
+            return Skipped("container", called, "it is a task of a swarm's service")
         store = self._stores.get(record.driver)
         if store is None:
-            return Left("container", called, f"its storage driver {record.driver} can't be read", damaged=True)
+            return Skipped("container", called, f"its storage driver {record.driver} can't be read", damaged=True)
         return Container(
             id=name,
             name=called,
@@ -211,8 +211,8 @@ class DataRoot:
             host_config=host,
             endpoints={key: value or {} for key, value in (record.network_settings.networks or {}).items()},
             mounts=[
-                MountPoint(each.type or ("volume" if each.name else "bind"), place, each.name or each.source, each.rw)
-                for place, each in sorted((record.mount_points or {}).items())
+                MountPoint(each.type or ("volume" if each.name else "bind"), path, each.name or each.source, each.rw)
+                for path, each in sorted((record.mount_points or {}).items())
             ],
             upper=store.upper(name),
             running=record.state.running,

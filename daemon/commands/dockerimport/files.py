@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from api.errors import InvalidArgument, ShoalError
-from daemon.commands.dockerimport.source import Kind, Left
+from daemon.commands.dockerimport.source import Kind, Skipped
 
 FILE_MAX = 256 << 20
 """Size of a file read into memory."""
@@ -20,16 +20,16 @@ _NO_RECORDS = ("metadata.db", "backingFsBlockDev")
 T = TypeVar("T")
 
 
-def each_of(kind: Kind, names: Iterable[str], read: Callable[[str], T | Left], left: list[Left]) -> list[T]:
+def each_of(kind: Kind, names: Iterable[str], read: Callable[[str], T | Skipped], left: list[Skipped]) -> list[T]:
     """The results of `read` for each name. Unreadable objects go to `left`, and the others are read."""
     found: list[T] = []
     for name in names:
         try:
             each = read(name)
         except (ShoalError, OSError) as error:
-            left.append(Left(kind, name, f"its record can't be read: {error}", damaged=True))
+            left.append(Skipped(kind, name, f"its record can't be read: {error}", damaged=True))
             continue
-        if isinstance(each, Left):
+        if isinstance(each, Skipped):
             left.append(each)
         else:
             found.append(each)

@@ -60,7 +60,7 @@ class Layer(Protocol):
         """The archive in pieces. Raises as `size`."""
 
 
-class TakenApart:
+class Overlay2Layer:
     """A layer of overlay2. Satisfies `Layer`."""
 
     def __init__(self, around: Path, files: Path) -> None:

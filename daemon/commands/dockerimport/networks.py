@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from api.errors import InvalidArgument
-from daemon.commands.dockerimport.source import Left, Network
+from daemon.commands.dockerimport.source import Network, Skipped
 from worker.engine.images import documents
 
 PREFIX = b"docker/network/v1.0/network/"
@@ -42,7 +42,7 @@ class _Record(msgspec.Struct, kw_only=True, rename="camel"):
     """JSON within JSON, as the three before."""
 
 
-class _Asked(msgspec.Struct, kw_only=True, rename="pascal"):
+class _SubnetRequest(msgspec.Struct, kw_only=True, rename="pascal"):
     """The user's wish for a subnet."""
 
     preferred_pool: str = ""
@@ -63,19 +63,19 @@ class _Pool(msgspec.Struct, kw_only=True, rename="pascal"):
     """With a prefix length."""
 
 
-def read(record: bytes) -> Network | Left:
+def read(record: bytes) -> Network | Skipped:
     """The record's JSON. Raises InvalidArgument."""
     found = documents.decode(record, _Record, "network")
     if found.in_delete:
-        return Left("network", found.name, "it was being removed")
+        return Skipped("network", found.name, "it was being removed")
     if found.scope == "swarm" or found.ingress or found.network_type == "overlay":
-        return Left("network", found.name, "it belongs to a swarm")
-    asked, subnets = _subnets(found.ipam_v4_config, found.ipam_v4_info)
+        return Skipped("network", found.name, "it belongs to a swarm")
+    requested, subnets = _subnets(found.ipam_v4_config, found.ipam_v4_info)
     asked6, subnets6 = _subnets(found.ipam_v6_config, found.ipam_v6_info) if found.enable_ipv6 else (False, [])
     options = (found.generic or {}).get(_OPTIONS) or {}
     if not isinstance(options, dict):
         raise InvalidArgument(f"network {found.name}: its options are no map")
-    wish = {
+    body = {
         "Name": found.name,
         "Driver": found.network_type,
         "Internal": found.internal,
@@ -89,16 +89,16 @@ def read(record: bytes) -> Network | Left:
     }
     own = str(options.get(_BRIDGE) or "")
     bridge = own or f"br-{found.id[:_BRIDGE_ID]}" if found.network_type == "bridge" else ""
-    return Network(found.name, found.id, wish, free_subnet=not (asked or asked6 or own), bridge=bridge)
+    return Network(found.name, found.id, body, free_subnet=not (requested or asked6 or own), bridge=bridge)
 
 
 def _subnets(config: str, info: str) -> tuple[bool, list[dict[str, Any]]]:
     """Whether the user named the subnets, and each in the form of a request: the user's or dockerd's choice."""
-    wishes = documents.decode(config.encode(), list[_Asked], "ipam config")
-    if any(wish.preferred_pool for wish in wishes):
+    requests = documents.decode(config.encode(), list[_SubnetRequest], "ipam config")
+    if any(body.preferred_pool for body in requests):
         return True, [
             _filled(Subnet=each.preferred_pool, IPRange=each.sub_pool, Gateway=each.gateway, Aux=each.aux_addresses)
-            for each in wishes
+            for each in requests
         ]
     given = documents.decode(info.encode(), list[_Given], "ipam info")
     pools = [documents.decode(each.data.encode(), _Pool, "ipam data") for each in given]

@@ -8,8 +8,8 @@ from pathlib import Path
 from api.errors import ShoalError
 from api.types.base import Api
 from daemon.commands.dockerimport.files import component, content, each_of, hex_digits, line, names_in
-from daemon.commands.dockerimport.layers import AROUND, Layer, TakenApart, chain_ids
-from daemon.commands.dockerimport.source import Image, Left
+from daemon.commands.dockerimport.layers import AROUND, Layer, Overlay2Layer, chain_ids
+from daemon.commands.dockerimport.source import Image, Skipped
 from worker.engine.images import documents
 from worker.engine.images.model import parse_config
 from worker.engine.images.reference import parse as parse_reference
@@ -33,7 +33,7 @@ class Overlay2:
     def there(self) -> bool:
         return self._records.is_dir()
 
-    def images(self, left: list[Left]) -> Sequence[Image]:
+    def images(self, left: list[Skipped]) -> Sequence[Image]:
         tags = self._tags(left)
 
         def read(name: str) -> Image:
@@ -44,7 +44,7 @@ class Overlay2:
 
         return each_of("image", names_in(self._records / "imagedb/content/sha256"), read, left)
 
-    def _tags(self, left: list[Left]) -> dict[str, list[str]]:
+    def _tags(self, left: list[Skipped]) -> dict[str, list[str]]:
         """References by image, without those by digest."""
         found: dict[str, list[str]] = {}
         try:
@@ -52,7 +52,7 @@ class Overlay2:
         except FileNotFoundError:
             return found
         except (ShoalError, OSError) as error:
-            left.append(Left("image", "repositories.json", f"names of images can't be read: {error}", damaged=True))
+            left.append(Skipped("image", "repositories.json", f"names of images can't be read: {error}", damaged=True))
             return found
         for ids in (named.repositories or {}).values():
             for reference, image in ids.items():
@@ -64,7 +64,7 @@ class Overlay2:
         found: list[Layer] = []
         for chain in chain_ids(image.diff_ids):
             record = self._records / "layerdb/sha256" / hex_digits(chain.removeprefix("sha256:"))
-            found.append(TakenApart(record / AROUND, self._files(line(record / "cache-id"))))
+            found.append(Overlay2Layer(record / AROUND, self._files(line(record / "cache-id"))))
         return found
 
     def upper(self, container: str) -> Path:

@@ -9,14 +9,14 @@ from typing import TypeVar
 import msgspec
 
 from daemon.commands.dockerimport.containers import in_order
-from daemon.commands.dockerimport.source import Container, Image, Kind, Left, Network, Source, Volume
+from daemon.commands.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
 
 HERE = "it is there already"
 T = TypeVar("T", Volume, Network, Container)
 
 
 @dataclass(frozen=True, kw_only=True)
-class There:
+class Existing:
     """The target's objects."""
 
     images: Collection[str] = ()
@@ -38,7 +38,7 @@ class Plan(msgspec.Struct, frozen=True):
     volumes: Sequence[Volume]
     networks: Sequence[Network]
     containers: Sequence[Container]
-    left: Sequence[Left]
+    left: Sequence[Skipped]
 
     def lines(self) -> list[str]:
         """A line for each object to be made."""
@@ -49,7 +49,7 @@ class Plan(msgspec.Struct, frozen=True):
         return [f"{kind} {name}" for kind, name in named]
 
 
-def planned(source: Source, there: There, kinds: Collection[Kind]) -> Plan:
+def planned(source: Source, there: Existing, kinds: Collection[Kind]) -> Plan:
     """The steps for the chosen kinds."""
     left = [each for each in source.left if each.kind in kinds]
     images = _images(source, there, left) if "image" in kinds else []
@@ -65,12 +65,12 @@ def planned(source: Source, there: There, kinds: Collection[Kind]) -> Plan:
     )
 
 
-def _new(kind: Kind, found: Sequence[T], there: Collection[str], left: list[Left]) -> list[T]:
-    left += [Left(kind, each.name, HERE) for each in found if each.name in there]
+def _new(kind: Kind, found: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
+    left += [Skipped(kind, each.name, HERE) for each in found if each.name in there]
     return [each for each in found if each.name not in there]
 
 
-def _images(source: Source, there: There, left: list[Left]) -> list[tuple[Image, Sequence[str]]]:
+def _images(source: Source, there: Existing, left: list[Skipped]) -> list[tuple[Image, Sequence[str]]]:
     used = {container.image for container in source.containers}
     found: list[tuple[Image, Sequence[str]]] = []
     unnamed = 0
@@ -80,14 +80,14 @@ def _images(source: Source, there: There, left: list[Left]) -> list[tuple[Image,
             continue
         free = [tag for tag in image.tags if tag not in there.tags]
         left += [
-            Left("image", tag, "the name belongs to another image there")
+            Skipped("image", tag, "the name belongs to another image there")
             for tag in image.tags
             if there.tags.get(tag, image.id) != image.id
         ]
         if free or (image.id in used and image.id not in there.images):
             found.append((image, free))
         elif image.id in there.images:
-            left.append(Left("image", image.name, HERE))
+            left.append(Skipped("image", image.name, HERE))
     if unnamed:
-        left.append(Left("image", f"{unnamed} without a name", "no container uses them"))
+        left.append(Skipped("image", f"{unnamed} without a name", "no container uses them"))
     return found

@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TextIO
 
-from daemon.commands.dockerimport.source import KINDS, Kind, Left
+from daemon.commands.dockerimport.source import KINDS, Kind, Skipped
 
 INTERVAL_S = 2.0
 _INDENT = "    "
 _NAMES_SHOWN = 8
 
 
-class Teller:
+class Reporter:
     """Writes during the work, for people and for logs alike: no line is written over."""
 
     def __init__(self, out: TextIO, total: int, clock: Callable[[], float] = time.monotonic) -> None:
@@ -22,14 +22,14 @@ class Teller:
         self._clock = clock
         self._number = 0
         self._bytes = 0
-        self._told = 0.0
+        self._notified = 0.0
         self.name = ""
         """The present object."""
 
     def begin(self, kind: Kind, name: str) -> None:
         self._number += 1
         self.name = name
-        self._bytes, self._told = 0, self._clock()
+        self._bytes, self._notified = 0, self._clock()
         self._line(f"[{self._number}/{self._total}] {kind} {name}")
 
     def note(self, text: str) -> None:
@@ -42,8 +42,8 @@ class Teller:
     def count(self, size: int) -> None:
         """More bytes were copied."""
         self._bytes += size
-        if self._clock() - self._told >= INTERVAL_S:
-            self._told = self._clock()
+        if self._clock() - self._notified >= INTERVAL_S:
+            self._notified = self._clock()
             self._line(f"{_INDENT}{self._bytes / 1e6:,.0f} MB")
 
     def counted(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
@@ -57,7 +57,7 @@ class Teller:
         self._out.flush()
 
 
-def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Left]) -> str:
+def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
     """The objects taken over, and the others: a line for each reason. Pure."""
     counts = [(sum(each == kind for each, _ in done), kind) for kind in KINDS]
     came = ", ".join(f"{count} {kind}{'s' * (count != 1)}" for count, kind in counts if count)

@@ -43,7 +43,7 @@ class Volume(msgspec.Struct, frozen=True):
 class Network(msgspec.Struct, frozen=True):
     name: str
     id: str
-    wish: Mapping[str, Any]
+    create_body: Mapping[str, Any]
     """The body of a request for an equal network."""
     free_subnet: bool
     """dockerd chose the subnet, so any free subnet will do."""
@@ -75,7 +75,7 @@ class Container(msgspec.Struct, frozen=True):
     running: bool
 
 
-class Left(msgspec.Struct, frozen=True):
+class Skipped(msgspec.Struct, frozen=True):
     """Something that does not come over, with the reason."""
 
     kind: Kind
@@ -90,4 +90,4 @@ class Source(msgspec.Struct, frozen=True):
     volumes: Sequence[Volume] = ()
     networks: Sequence[Network] = ()
     containers: Sequence[Container] = ()
-    left: Sequence[Left] = msgspec.field(default_factory=list)
+    left: Sequence[Skipped] = msgspec.field(default_factory=list)

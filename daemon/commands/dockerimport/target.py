@@ -54,10 +54,10 @@ class Engine:
                 connection.request("POST", target, _gathered(archive), headers, encode_chunked=True)
             except (BrokenPipeError, ConnectionResetError):
                 pass  # the engine has heard enough, and says why
-            answer = connection.getresponse()
-            told = answer.read()
-        _check(answer.status, told)
-        for line in told.splitlines():
+            response = connection.getresponse()
+            text = response.read()
+        _check(response.status, text)
+        for line in text.splitlines():
             if line.strip() and (error := msgspec.json.decode(line).get("error")):
                 raise InvalidArgument(str(error))
 
@@ -67,10 +67,10 @@ class Engine:
         data = None if body is None else msgspec.json.encode(body)
         with self._connected() as connection:
             connection.request(method, target, data, {"Content-Type": "application/json"} if data else {})
-            answer = connection.getresponse()
-            told = answer.read()
-        _check(answer.status, told)
-        return msgspec.json.decode(told) if told.strip() else None
+            response = connection.getresponse()
+            text = response.read()
+        _check(response.status, text)
+        return msgspec.json.decode(text) if text.strip() else None
 
     @contextmanager
     def _connected(self, timeout_s: float = 0) -> Iterator[UnixConnection]:
@@ -97,11 +97,11 @@ def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield bytes(waiting)
 
 
-def _check(status: int, told: bytes) -> None:
+def _check(status: int, text: bytes) -> None:
     if status < 400:
         return
     try:
-        message = str(msgspec.json.decode(told)["message"])
+        message = str(msgspec.json.decode(text)["message"])
     except (msgspec.MsgspecError, KeyError, TypeError):
-        message = told.decode(errors="replace").strip()
+        message = text.decode(errors="replace").strip()
     raise _KINDS.get(status, InvalidArgument)(message)

@@ -58,20 +58,20 @@ def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
         return daemon_config.load(flags), []
     except InvalidArgument as error:
         config = Config(data_root=Path(data_root)) if data_root else Config()
-        cure = "put it right: shoald --validate tells whether it is"
+        hint = "put it right: shoald --validate tells whether it is"
         why = error.message.replace("\n", "; ")
-        return config, [fault("settings", f"shoald can't start with them: {why}", cure)]
+        return config, [fault("settings", f"shoald can't start with them: {why}", hint)]
 
 
 async def examine(config: Config, host_given: str) -> list[Finding]:
     """All findings. `host_given`: the daemon's socket, if the user named it. Raises InvalidArgument for any other kind
     of socket."""
     path = _socket(config, host_given)
-    asked = swarmfacts.Asked(path)
+    client = swarmfacts.DaemonClient(path)
     findings: list[Finding] = []
     about: SystemInfo | None = None
     try:
-        about = await swarmfacts.info(asked)
+        about = await swarmfacts.info(client)
     except Unavailable as error:
         process = hostfacts.lock_holder(config.data_root)
         findings.append(_silent(path, error.message, process, wanted=bool(host_given)))
@@ -80,15 +80,15 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
         process = hostfacts.lock_holder(config.data_root)
     in_swarm = about is not None and about.swarm.local_node_state != "inactive"
-    encrypted = in_swarm and await swarmfacts.encrypted(asked)
+    encrypted = in_swarm and await swarmfacts.encrypted(client)
     ports = _ports(config, about, encrypted=encrypted)
     async with asyncio.TaskGroup() as group:
         looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
-        asking = group.create_task(swarmfacts.read(asked, about)) if about is not None else None
-    lost = await swarmfacts.losses(asked) if about is not None else None
-    stalled = await _stalled_paths(asked) if about is not None else []
+        asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
+    lost = await swarmfacts.losses(client) if about is not None else None
+    stalled = await _stalled_paths(client) if about is not None else []
     in_kernel = hostfacts.read_kernel()
-    gates = await asyncio.to_thread(hostfacts.read_gates, in_kernel)
+    base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
     return [
         *findings,
@@ -96,14 +96,14 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
         *host.judge(looking.result(), running=about is not None),
-        *firewall.judge(gates, running=about is not None, wanted=reached),
+        *firewall.judge(base_chains, running=about is not None, wanted=reached),
         *(swarm.judge(asking.result()) if asking is not None else ()),
     ]
 
 
-async def _stalled_paths(asked: swarmfacts.Asked) -> list[StalledPath]:
+async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:
     with suppress(Unavailable):  # a daemon before 0.2.0
-        return await asked.get("/debug/stalled-paths", list[StalledPath])
+        return await client.get("/debug/stalled-paths", list[StalledPath])
     return []
 
 
@@ -124,7 +124,7 @@ def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list
 
 def _socket(config: Config, given: str) -> str:
     hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
-    path = next((place for kind, place, _ in hosts if kind == "unix"), "")
+    path = next((address for kind, address, _ in hosts if kind == "unix"), "")
     if not path:
         raise InvalidArgument(f"{given}: only a unix socket can be asked")
     return path

@@ -22,25 +22,25 @@ class Finding(msgspec.Struct, kw_only=True, frozen=True, rename="pascal"):
     about: str
     """A word, by which findings are grouped."""
     what: str
-    cure: str = ""
+    hint: str = msgspec.field(name="Cure", default="")
 
 
 def ok(about: str, what: str) -> Finding:
     return Finding(level=Level.OK, about=about, what=what)
 
 
-def warning(about: str, what: str, cure: str) -> Finding:
-    return Finding(level=Level.WARNING, about=about, what=what, cure=cure)
+def warning(about: str, what: str, hint: str) -> Finding:
+    return Finding(level=Level.WARNING, about=about, what=what, hint=hint)
 
 
-def fault(about: str, what: str, cure: str) -> Finding:
-    return Finding(level=Level.FAULT, about=about, what=what, cure=cure)
+def fault(about: str, what: str, hint: str) -> Finding:
+    return Finding(level=Level.FAULT, about=about, what=what, hint=hint)
 
 
 def as_text(findings: Sequence[Finding]) -> str:
     """A line for each."""
     return "\n".join(
-        f"{each.level:<9}{each.about}: {each.what}" + (f". Cure: {each.cure}" if each.cure else "") for each in findings
+        f"{each.level:<9}{each.about}: {each.what}" + (f". Cure: {each.hint}" if each.hint else "") for each in findings
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from daemon.commands.doctor.findings import Finding, fault, ok, warning
-from worker.engine.networks.firewall.foreignrules import OWN, PLACES, Chain, Place
+from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
 
 OURS = "shoal_"
 """Prefix of the daemon's own tables."""
@@ -19,10 +19,10 @@ LINKS = ('"shoal', '"br-')
 """Bridges of containers, by their names in rules."""
 
 
-class Gate(msgspec.Struct, frozen=True):
+class BaseChain(msgspec.Struct, frozen=True):
     """A chain in the way of all packets of a kind."""
 
-    place: Place
+    foreign_chain: ForeignChain
     hook: str
     """`forward` or `input`."""
     chain: Chain
@@ -30,11 +30,11 @@ class Gate(msgspec.Struct, frozen=True):
     """Ports named in rules of its table; None: some rules can't be read."""
 
 
-def gates(listing: str) -> list[tuple[Place, str]]:
+def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
     """Foreign chains with their hooks, from the JSON of `list chains`."""
     chains = [each["chain"] for each in msgspec.json.decode(listing)["nftables"] if "chain" in each]
     return [
-        (Place(chain["family"], chain["table"], chain["name"]), chain["hook"])
+        (ForeignChain(chain["family"], chain["table"], chain["name"]), chain["hook"])
         for chain in chains
         if chain.get("hook") in ("forward", "input")
         and chain.get("type") == "filter"
@@ -77,20 +77,25 @@ def _numbers(value: Any) -> Iterator[int]:
         yield from _numbers(value.get("set") or value.get("elem"))
 
 
-def judge(found: Sequence[Gate], *, running: bool, wanted: Collection[str]) -> Iterator[Finding]:
+def judge(found: Sequence[BaseChain], *, running: bool, wanted: Collection[str]) -> Iterator[Finding]:
     """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`."""
-    told: list[Finding] = []
-    for gate in found:
-        told += _forward(gate, running=running) if gate.hook == "forward" else _input(gate, wanted)
-    yield from told or [ok("firewall", "no rules of others are in the way")]
+    findings: list[Finding] = []
+    for base_chain in found:
+        findings += (
+            _forward(base_chain, running=running) if base_chain.hook == "forward" else _input(base_chain, wanted)
+        )
+    yield from findings or [ok("firewall", "no rules of others are in the way")]
 
 
-def _forward(gate: Gate, *, running: bool) -> Iterator[Finding]:
-    place, chain = gate.place, gate.chain
+def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
+    foreign_chain, chain = base_chain.foreign_chain, base_chain.chain
     if not chain.refuses_all():
         return
-    name = f"{place.address}, chain {place.chain},"
-    if any((place.family, place.table, place.chain) == (each.family, each.table, each.chain) for each in PLACES):
+    name = f"{foreign_chain.address}, chain {foreign_chain.chain},"
+    if any(
+        (foreign_chain.family, foreign_chain.table, foreign_chain.chain) == (each.family, each.table, each.chain)
+        for each in FOREIGN_CHAINS
+    ):
         if running and not any(called.startswith(OWN) for called in chain.calls()):
             yield fault(
                 "firewall",
@@ -101,22 +106,23 @@ def _forward(gate: Gate, *, running: bool) -> Iterator[Finding]:
     if any(link in text for text, _ in chain.rules for link in LINKS):
         return  # the operator has thought of the port
     level = warning if any(text.endswith("accept") for text, _ in chain.rules) else fault
-    yield level("firewall", f"{name} refuses packets that are forwarded, those of containers too", _cure(place))
+    yield level("firewall", f"{name} refuses packets that are forwarded, those of containers too", _hint(foreign_chain))
 
 
-def _cure(place: Place) -> str:
-    rule = f"nft insert rule {place.address} {place.chain} iifname"
+def _hint(foreign_chain: ForeignChain) -> str:
+    rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain} iifname"
     return f"""{rule} '"shoal*"' accept, the same with oifname, and both for "br-*": the bridges of containers"""
 
 
-def _input(gate: Gate, wanted: Collection[str]) -> Iterator[Finding]:
-    if gate.named is None or not gate.chain.refuses_all():
+def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
+    if base_chain.named is None or not base_chain.chain.refuses_all():
         return
-    closed = [port for port in wanted if int(port.partition("/")[0]) not in gate.named]
+    closed = [port for port in wanted if int(port.partition("/")[0]) not in base_chain.named]
     if closed:
         yield warning(
             "firewall",
-            f"{gate.place.address}, chain {gate.place.chain}, refuses packets to this host, and no rule names "
+            f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, "
+            "refuses packets to this host, and no rule names "
             f"{', '.join(closed)}: other nodes may not reach this one",
             "let these ports in from the other nodes",
         )

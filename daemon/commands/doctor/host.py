@@ -117,8 +117,8 @@ def _cgroups(cgroups: Cgroups) -> Iterator[Finding]:
         return
     missing = sorted(CONTROLLERS.keys() - cgroups.controllers)
     for name in missing:
-        cure = "boot the kernel with cgroup_enable=memory" if name == "memory" else f"a kernel with the {name} cgroup"
-        yield warning("cgroups", f"there is no {name} controller: {CONTROLLERS[name]} are not kept", cure)
+        hint = "boot the kernel with cgroup_enable=memory" if name == "memory" else f"a kernel with the {name} cgroup"
+        yield warning("cgroups", f"there is no {name} controller: {CONTROLLERS[name]} are not kept", hint)
     if not missing:
         yield ok("cgroups", f"version {cgroups.version}, with {', '.join(CONTROLLERS)}")
     if not cgroups.swap_limit and "memory" in cgroups.controllers:
@@ -143,7 +143,7 @@ def _disk(disk: Disk) -> Iterator[Finding]:
             f"{disk.path} is on {UNFIT[disk.filesystem]}, where containers can't have their files",
             "give shoald a --data-root on a local file system, such as ext4 or xfs",
         )
-    cure = "docker system df tells what takes it, docker system prune -a removes what nobody uses"
+    hint = "docker system df tells what takes it, docker system prune -a removes what nobody uses"
     kinds = [("bytes", disk.free_bytes, disk.total_bytes, f"{disk.free_bytes / GIB:.1f} GiB")]
     if disk.inodes:
         kinds.append(("inodes", disk.free_inodes, disk.inodes, f"{disk.free_inodes} inodes"))
@@ -154,7 +154,7 @@ def _disk(disk: Disk) -> Iterator[Finding]:
         level = fault if share < 0.01 and free < few else warning if share < 0.1 and free < 5 * few else None
         if level is not None:
             tight = True
-            yield level("disk", f"{text} ({share:.0%}) are left for {disk.path}", cure)
+            yield level("disk", f"{text} ({share:.0%}) are left for {disk.path}", hint)
     if not tight and disk.filesystem not in UNFIT:
         yield ok("disk", f"{disk.free_bytes / GIB:.1f} GiB are free for {disk.path}")
 
@@ -163,11 +163,11 @@ def _ports(ports: Sequence[Port]) -> Iterator[Finding]:
     for port in ports:
         if port.holder:
             name = f"{port.number}/{port.protocol}"
-            cure = f"end {port.holder.partition(' ')[0]}"
+            hint = f"end {port.holder.partition(' ')[0]}"
             if port.protocol == "tcp":
-                cure += ", or give docker swarm init and join another port: --listen-addr 0.0.0.0:2378"
+                hint += ", or give docker swarm init and join another port: --listen-addr 0.0.0.0:2378"
             level = fault if port.needed else warning
-            yield level("ports", f"{name} is taken by {port.holder}, and a swarm needs it", cure)
+            yield level("ports", f"{name} is taken by {port.holder}, and a swarm needs it", hint)
     if not any(port.holder for port in ports):
         yield ok("ports", f"nobody else has {', '.join(f'{port.number}/{port.protocol}' for port in ports)}")
 
@@ -176,16 +176,16 @@ def _certificate(certificate: Certificate, now_ns: int) -> Finding:
     left_ns, life_ns = certificate.ends_ns - now_ns, certificate.ends_ns - certificate.begins_ns
     days = f"{left_ns / DAY_NS:.0f} days" if left_ns > 2 * DAY_NS else f"{left_ns / DAY_NS * 24:.1f} hours"
     whose = "this node's certificate" if certificate.swarm else f"the API's certificate {certificate.path}"
-    cure = (
+    hint = (
         "it is renewed once a manager of the swarm can be reached, and clocks are right"
         if certificate.swarm
         else "have a new one made, and restart shoald"
     )
     if left_ns <= 0:
-        return fault("certificates", f"{whose} has ended", cure)
+        return fault("certificates", f"{whose} has ended", hint)
     if certificate.begins_ns > now_ns:
         return fault("certificates", f"{whose} is not valid yet", "set this host's clock")
     # a node renews its own certificate by 0.8 of the certificate's life
     if left_ns < (0.15 * life_ns if certificate.swarm else 14 * DAY_NS):
-        return warning("certificates", f"{whose} ends in {days}", cure)
+        return warning("certificates", f"{whose} ends in {days}", hint)
     return ok("certificates", f"{whose} is good for {days}")

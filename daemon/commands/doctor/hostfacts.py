@@ -20,7 +20,7 @@ from base import openfiles
 from base.clock import NS
 from ca.identity import CERTIFICATE
 from daemon.commands.doctor import firewall, kernel
-from daemon.commands.doctor.firewall import Gate
+from daemon.commands.doctor.firewall import BaseChain
 from daemon.commands.doctor.host import Certificate, Cgroups, Disk, HostFacts, Port, Runtime
 from daemon.commands.doctor.kernel import Kernel, filters
 from daemon.config.settings import Config
@@ -43,7 +43,7 @@ class PortWanted(msgspec.Struct, frozen=True):
 
 def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
     """`daemon`: the daemon's process, or 0."""
-    open_files, open_files_max = openfiles.use(daemon) if daemon else (0, 0)
+    open_files, open_files_max = openfiles.usage(daemon) if daemon else (0, 0)
     return HostFacts(
         cgroups=_cgroups(),
         runtime=_runtime(config.runtime),
@@ -184,9 +184,9 @@ def lock_holder(data_root: Path) -> int:
         found = os.stat(data_root / "lock")
     except OSError:
         return 0
-    place = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
+    foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
     lines = (line.split() for line in _text("/proc/locks").splitlines())
-    return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == place), 0)
+    return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
 
 
 # --- firewalls -------------------------------------------------------------------------------------------------------
@@ -200,30 +200,32 @@ def _nftables() -> str:
     return ""
 
 
-def read_gates(kernel: Kernel) -> list[Gate]:
+def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     """The foreign chains in the way of containers and other nodes."""
-    found: list[Gate] = []
+    found: list[BaseChain] = []
     if filters(kernel):
         with suppress(Internal):
             found += _by_nft()
-    for place in filter(legacy.present, foreignrules.PLACES[:1]):
+    for foreign_chain in filter(legacy.present, foreignrules.FOREIGN_CHAINS[:1]):
         with suppress(Internal):
-            found.append(Gate(place, "forward", legacy.read(legacy.listed(place), place.chain)))
+            found.append(
+                BaseChain(foreign_chain, "forward", legacy.read(legacy.listed(foreign_chain), foreign_chain.chain))
+            )
     return found
 
 
-def _by_nft() -> list[Gate]:
+def _by_nft() -> list[BaseChain]:
     context = Context()
     try:
         ask = partial(context.run, json=True)
         return [
-            Gate(
-                place,
+            BaseChain(
+                foreign_chain,
                 hook,
-                foreignrules.read(ask(f"list chain {place.address} {place.chain}")),
-                firewall.ports_named(ask(f"list table {place.address}")) if hook == "input" else None,
+                foreignrules.read(ask(f"list chain {foreign_chain.address} {foreign_chain.chain}")),
+                firewall.ports_named(ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
             )
-            for place, hook in firewall.gates(ask("list chains"))
+            for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))
         ]
     finally:
         context.free()

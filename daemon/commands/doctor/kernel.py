@@ -69,7 +69,7 @@ def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Findin
     for feature, state in states.items():
         if state is False:
             level = warning if feature.swarm and not in_swarm else fault
-            yield level("kernel", f"{kernel.release} has not got {feature.what} now", _cure(kernel, feature))
+            yield level("kernel", f"{kernel.release} has not got {feature.what} now", _hint(kernel, feature))
     if not kernel.seccomp:
         yield fault(
             "kernel",
@@ -83,7 +83,7 @@ def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Findin
         yield ok("kernel", f"{kernel.release} does not tell whether it has {unknown}")
 
 
-def _cure(kernel: Kernel, feature: Feature) -> str:
+def _hint(kernel: Kernel, feature: Feature) -> str:
     if kernel.options is not None and kernel.options.get(feature.option) == "m":
         if kernel.loadable is None:
             return "its modules are not on the disk: reboot if the kernel was upgraded, else install them"

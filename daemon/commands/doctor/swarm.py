@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from api.server.routers.debug import NodeCheck
-from api.types.overview import Trouble
+from api.types.overview import Problem
 from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
 from daemon.commands.doctor.findings import Finding, fault, ok, warning
@@ -37,7 +37,7 @@ class SwarmFacts(msgspec.Struct, frozen=True):
     """None: the daemon is of an older release."""
     nodes: Sequence[NodeView]
     """Empty on workers."""
-    troubles: Sequence[Trouble] | None
+    problems: Sequence[Problem] | None
     """None: not known."""
     refused: str
     """The managers' reason for telling neither of these two."""
@@ -159,14 +159,14 @@ def _own_delay(facts: SwarmFacts) -> float:
 
 def _judged(facts: SwarmFacts) -> Iterator[Finding]:
     """What the managers find wrong. `_managers` has tried the managers itself."""
-    if facts.troubles is None:
+    if facts.problems is None:
         yield warning("tasks", "the running shoald can't judge them", "start it anew: it is of an older release")
         return
-    troubles = [each for each in facts.troubles if each.about != "managers"]
-    for each in troubles:
+    problems = [each for each in facts.problems if each.about != "managers"]
+    for each in problems:
         level = warning if each.about in LATER else fault
-        yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.cure)
-    about = {each.about for each in troubles}
+        yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)
+    about = {each.about for each in problems}
     if "nodes" not in about:
         count = len(facts.nodes)
         yield ok("nodes", f"all {count} are ready" if count > 1 else "the only one is ready")

@@ -15,14 +15,14 @@ import msgspec
 from api.errors import ShoalError, Unavailable
 from api.server.routers.debug import NodeCheck
 from api.server.routers.recovery import Losses
-from api.types.overview import Trouble
+from api.types.overview import Problem
 from api.types.swarm_views import NodeView
 from api.types.system import RemoteManager, SystemInfo
 from daemon.commands.doctor.swarm import Reached, SwarmFacts
 from daemon.commands.unixhttp import UnixConnection
 from manager.cluster.logfiles import logs_set_aside
 
-ANSWER_S = 4.0
+RESPONSE_S = 4.0
 """The managers themselves wait longer for a majority; by then the lack of a majority is clear."""
 CONNECT_S = 2.0
 LAG_S = 1.0
@@ -30,7 +30,7 @@ LAG_S = 1.0
 T = TypeVar("T")
 
 
-class Asked:
+class DaemonClient:
     """A daemon by its unix socket."""
 
     def __init__(self, path: str) -> None:
@@ -41,16 +41,16 @@ class Asked:
         return await asyncio.to_thread(self._get, path, kind)
 
     def _get(self, path: str, kind: type[T]) -> T:
-        with closing(UnixConnection(self._path, ANSWER_S)) as connection:
+        with closing(UnixConnection(self._path, RESPONSE_S)) as connection:
             try:
                 connection.request("GET", path)
-                answer = connection.getresponse()
-                body = answer.read()
+                response = connection.getresponse()
+                body = response.read()
             except TimeoutError:
-                raise Unavailable(f"no answer in {ANSWER_S:.0f} s") from None
+                raise Unavailable(f"no answer in {RESPONSE_S:.0f} s") from None
             except OSError as error:
                 raise Unavailable(error.strerror or str(error)) from None
-        if answer.status != 200:
+        if response.status != 200:
             raise Unavailable(_message(body))
         return msgspec.json.decode(body, type=kind)
 
@@ -61,41 +61,41 @@ def _message(body: bytes) -> str:
     return body.decode(errors="replace")
 
 
-async def info(asked: Asked) -> SystemInfo:
+async def info(client: DaemonClient) -> SystemInfo:
     """Raises Unavailable when no daemon answers."""
-    return await asked.get("/v1.44/info", SystemInfo)
+    return await client.get("/v1.44/info", SystemInfo)
 
 
-async def losses(asked: Asked) -> Losses | None:
+async def losses(client: DaemonClient) -> Losses | None:
     """The engine's losses; None for a daemon without such an answer."""
     with suppress(Unavailable):
-        return await asked.get("/debug/losses", Losses)
+        return await client.get("/debug/losses", Losses)
     return None
 
 
-async def read(asked: Asked, about: SystemInfo) -> SwarmFacts:
+async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
     """All questions at once: silent hosts take no more time than the slowest."""
     swarm, root = about.swarm, Path(about.docker_root_dir)
     async with asyncio.TaskGroup() as group:
         reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
-        check = group.create_task(_check(asked))
-        asking = group.create_task(_ask_managers(asked)) if swarm.control_available else None
-    nodes, troubles, refused = asking.result() if asking is not None else ([], None, "")
+        check = group.create_task(_check(client))
+        asking = group.create_task(_ask_managers(client)) if swarm.control_available else None
+    nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
     return SwarmFacts(
         swarm=swarm,
         reached=[each.result() for each in reached],
         check=check.result(),
         nodes=nodes,
-        troubles=troubles,
+        problems=problems,
         refused=refused,
         logs_set_aside=[str(path) for directory in (root, root / "swarm") for path in logs_set_aside(directory)],
     )
 
 
-async def encrypted(asked: Asked) -> bool:
+async def encrypted(client: DaemonClient) -> bool:
     """Whether this host knows any encrypted network."""
     with suppress(Unavailable):
-        networks: Sequence[Mapping[str, Any]] = await asked.get("/v1.44/networks", list[dict[str, Any]])
+        networks: Sequence[Mapping[str, Any]] = await client.get("/v1.44/networks", list[dict[str, Any]])
         return any("encrypted" in (each.get("Options") or {}) for each in networks)
     return False
 
@@ -116,23 +116,23 @@ async def _reach(peer: RemoteManager) -> Reached:
     return Reached(peer.node_id, peer.addr, took_s)
 
 
-async def _check(asked: Asked) -> NodeCheck | None:
+async def _check(client: DaemonClient) -> NodeCheck | None:
     """None from a daemon of an older release."""
     with suppress(Unavailable):
-        found = await asked.get("/debug/node", NodeCheck)
+        found = await client.get("/debug/node", NodeCheck)
         if found.network_lag:
             await asyncio.sleep(LAG_S)
-            found = await asked.get("/debug/node", NodeCheck)
+            found = await client.get("/debug/node", NodeCheck)
         return found
     return None
 
 
-async def _ask_managers(asked: Asked) -> tuple[list[NodeView], list[Trouble] | None, str]:
+async def _ask_managers(client: DaemonClient) -> tuple[list[NodeView], list[Problem] | None, str]:
     """Nodes and troubles; or the reason for a missing answer."""
     try:
-        nodes = await asked.get("/v1.44/nodes", list[NodeView])
+        nodes = await client.get("/v1.44/nodes", list[NodeView])
     except ShoalError as error:
         return [], None, error.message
     with suppress(Unavailable):
-        return nodes, await asked.get("/swarm/troubles", list[Trouble]), ""
+        return nodes, await client.get("/swarm/troubles", list[Problem]), ""
     return nodes, None, ""  # a daemon of an older release

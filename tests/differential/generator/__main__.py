@@ -83,9 +83,9 @@ class Search:
         signal.signal(signal.SIGINT, lambda *_: self._called_off.set())
         with ThreadPoolExecutor(len(self._pairs)) as pool:
             list(pool.map(self._play, self._pairs))
-        spent = time.monotonic() - self._began
+        counters = time.monotonic() - self._began
         differed = f"{len(self._differed)} with differences of {len(self._seen)} kinds"
-        print(f"\n{self._played} sequences, {differed}, {spent:.0f} s")
+        print(f"\n{self._played} sequences, {differed}, {counters:.0f} s")
         seed = int(self._chosen.seed)
         clean = longest(range(seed, seed + self._played), self._differed)
         print(f"longest range without a difference: {len(clean)} sequences from seed {clean.start}")

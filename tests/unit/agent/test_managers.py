@@ -5,7 +5,7 @@ import random
 import pytest
 
 from api.errors import Unavailable
-from api.rpc.errors import Silent
+from api.rpc.errors import NoResponse
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,
@@ -70,7 +70,7 @@ def test_a_named_leader_is_tried_at_once_and_names_are_not_followed_in_a_circle(
 def test_a_leader_that_was_silent_just_now_is_not_followed() -> None:
     search = Search([], random.Random(1))
     assert search.next(["a:1"], 0.0) == "a:1"
-    search.ended(Silent("nothing"), 1.0, had_session=False)
+    search.ended(NoResponse("nothing"), 1.0, had_session=False)
     for now, then in ((1.0 + LEADER_GONE_S / 2, "b:1"), (1.0 + LEADER_GONE_S * 2, "a:1")):
         assert search.next(["b:1"], now) == "b:1"
         search.ended(follower("a:1"), now, had_session=False)
@@ -80,7 +80,7 @@ def test_a_leader_that_was_silent_just_now_is_not_followed() -> None:
 def test_a_silent_manager_is_passed_over_for_a_while() -> None:
     search = Search([], random.Random(1))
     assert search.next(["a:1"], 0.0) == "a:1"
-    search.ended(Silent("nothing"), 0.0, had_session=False)
+    search.ended(NoResponse("nothing"), 0.0, had_session=False)
     known = ["a:1", "b:1", "c:1"]
     tried = []
     for now in (1.0, 2.0, 3.0, 4.0, 5.0, 6.0):

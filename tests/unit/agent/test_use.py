@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from worker.agent import hoststats
-from worker.agent.hoststats import HostUse, busy, memory_used, ticks
+from worker.agent.hoststats import HostStats, busy, memory_used, ticks
 
 STAT = "cpu  100 0 50 800 50 0 0 0 40 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 5 0\n"
 
@@ -30,7 +30,7 @@ def test_each_call_tells_of_the_time_since_the_last(tmp_path: Path, monkeypatch:
     stat = tmp_path / "stat"
     monkeypatch.setattr(hoststats, "STAT", stat)
     stat.write_text(STAT)
-    host = HostUse(tmp_path)
+    host = HostStats(tmp_path)
     assert host() is None
     stat.write_text(STAT.replace("cpu  100", "cpu  200"))
     first = host()

@@ -68,7 +68,7 @@ async def judge(tmp_path: Path) -> AsyncIterator[Judge]:
         ],
         server_name="x",
     )
-    app.gate = AuthorizationPlugins(["judge", "judge"], Finder([tmp_path], []))
+    app.authz = AuthorizationPlugins(["judge", "judge"], Finder([tmp_path], []))
     loop = asyncio.get_running_loop()
     app.add_listener(await loop.create_unix_server(app.protocol_factory(), str(tmp_path / "api.sock")))
     yield judge

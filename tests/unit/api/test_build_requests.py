@@ -20,7 +20,7 @@ CLASSIC = BuildRequest(
 def test_a_build_with_a_session() -> None:
     asked = by_session(CLASSIC)
     assert asked == BuildRequest(
-        places={"context": "context", "dockerfile": "dockerfile"},
+        locations={"context": "context", "dockerfile": "dockerfile"},
         build_args={"A": "1"},
         cache_from=["one", "two", "three"],
         tags=["made"],
@@ -29,4 +29,4 @@ def test_a_build_with_a_session() -> None:
 
 def test_where_its_files_come_from() -> None:
     for remote, place in (("client-session", "context"), ("https://x/y.git", "https://x/y.git")):
-        assert by_session(BuildRequest(places={"context": remote})).places["context"] == place
+        assert by_session(BuildRequest(locations={"context": remote})).locations["context"] == place

@@ -8,7 +8,7 @@ import pytest
 from api.server.convert.swarm import task_view
 from api.types.objects import Task
 from api.types.swarm import Platform
-from api.wire.hints import cure
+from api.wire.hints import hint
 from manager.scheduler.filters import PIPELINE
 from tests.unit.manager import make
 
@@ -22,7 +22,7 @@ def saying(reason: str) -> Task:
 
 
 def test_each_reason_of_the_scheduler_has_a_cure() -> None:
-    assert [stage.explain(1) for stage in PIPELINE if not cure(saying(stage.explain(1)))] == []
+    assert [stage.explain(1) for stage in PIPELINE if not hint(saying(stage.explain(1)))] == []
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_each_reason_of_the_scheduler_has_a_cure() -> None:
     ],
 )
 def test_the_cure_names_what_to_type(reason: str, told: str) -> None:
-    assert told in cure(saying(reason))
+    assert told in hint(saying(reason))
 
 
 def test_platforms_of_the_image_are_named() -> None:
@@ -47,10 +47,10 @@ def test_platforms_of_the_image_are_named() -> None:
     assert task.spec.placement is not None
     placement = msgspec.structs.replace(task.spec.placement, platforms=[Platform(os="linux", architecture="arm64")])
     spec = msgspec.structs.replace(task.spec, placement=placement)
-    assert "linux/arm64" in cure(msgspec.structs.replace(task, spec=spec))
+    assert "linux/arm64" in hint(msgspec.structs.replace(task, spec=spec))
 
 
 def test_a_task_that_runs_well_needs_none() -> None:
-    assert cure(saying("")) == ""
-    assert task_view(saying("")).cure is msgspec.UNSET
-    assert task_view(saying("task: unhealthy container")).cure
+    assert hint(saying("")) == ""
+    assert task_view(saying("")).hint is msgspec.UNSET
+    assert task_view(saying("task: unhealthy container")).hint

@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar
 import msgspec
 import pytest
 
-from api.types.lenient import Unknown, decode
+from api.types.lenient import UnknownKey, decode
 from api.types.since import since
 from api.types.swarm import ServiceSpec
 
@@ -69,18 +69,18 @@ class Request(msgspec.Struct, rename="pascal"):
 
 
 def test_unknown_keys_are_told_and_those_that_matter_are_marked() -> None:
-    unknown: list[Unknown] = []
+    unknown: list[UnknownKey] = []
     decode(b'{"Odd": 1, "GPU": "all"}', Request, unknown)
-    assert unknown == [Unknown("Odd", False), Unknown("GPU", True)]
+    assert unknown == [UnknownKey("Odd", False), UnknownKey("GPU", True)]
     for text in (b'{"Gpu": null}', b'{"Gpu": "none"}', b'{"Gpu": {"a": 0, "b": []}}'):
         unknown = []
         decode(text, Request, unknown)
-        assert unknown == [Unknown("Gpu", False)]
+        assert unknown == [UnknownKey("Gpu", False)]
 
 
 def test_a_gated_field_of_an_older_request_does_not_count() -> None:
-    unknown: list[Unknown] = []
+    unknown: list[UnknownKey] = []
     text = b'{"Any": 1, "gated": 2}'
     assert decode(text, Request, unknown, (1, 24)) == Request(any=1)
-    assert unknown == [Unknown("Gated", False)]
+    assert unknown == [UnknownKey("Gated", False)]
     assert decode(text, Request, version=(1, 40)) == decode(text, Request) == Request(any=1, gated=2)

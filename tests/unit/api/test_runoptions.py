@@ -81,7 +81,7 @@ def run_on_node(spec):
     host = create_body(Task(id="t", spec=spec.task_template, labels=spec.labels), options=True).host_config
     hostconfig.normalise(host, [0])
     hostconfig.check_options(host)
-    hostconfig.check_ahead(host)
+    hostconfig.precheck(host)
     users.resolve("", "", "dialout:x:20:", host.group_add or [])
 
 

@@ -33,7 +33,7 @@ from api.types.swarm import (
 )
 from manager.controlapi import validate
 from manager.controlapi.defaults import filled
-from manager.spec.specequal import alike
+from manager.spec.specequal import specs_equal
 
 BARE = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
 FULL = ServiceSpec(
@@ -111,7 +111,7 @@ def test_a_spec_that_is_sent_back_is_the_same(spec: ServiceSpec, first: bool) ->
     stored = validate.service_spec(spec)
     shown = service_view(Service(id="s", spec=stored), first=first).spec
     again = validate.service_spec(lenient.decode(msgspec.json.encode(shown), ServiceSpec))
-    assert alike(again.task_template, stored.task_template)
+    assert specs_equal(again.task_template, stored.task_template)
     assert first or service_spec(again) == shown
 
 

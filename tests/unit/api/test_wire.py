@@ -123,9 +123,9 @@ def test_an_unknown_filter_is_named() -> None:
 def test_a_boolean_filter_has_one_value(values: list[str], found: bool | str | None) -> None:
     if isinstance(found, str):
         with pytest.raises(InvalidArgument, match=re.escape(f"invalid filter 'dangling={found}'")):
-            filters.truth({"dangling": values}, "dangling")
+            filters.boolean_filter({"dangling": values}, "dangling")
     else:
-        assert filters.truth({"dangling": values}, "dangling") is found
+        assert filters.boolean_filter({"dangling": values}, "dangling") is found
 
 
 def test_label_filters_match_keys_and_values() -> None:

@@ -24,14 +24,16 @@ def full(path: str | None = None) -> OSError:
 
 def test_a_full_disk_is_named_with_its_room(home: Path) -> None:
     for error in (full(), full(str(home / "layers/x")), full("relative")):
-        assert diskerrors.told(error).startswith(f"no space left on {home} (")
-        assert diskerrors.told(error).endswith("B free, see docker system df)")
-    assert diskerrors.told(full("/proc/gone/x")).startswith("the disk of /proc/gone/x fails")
+        assert diskerrors.describe(error).startswith(f"no space left on {home} (")
+        assert diskerrors.describe(error).endswith("B free, see docker system df)")
+    assert diskerrors.describe(full("/proc/gone/x")).startswith("the disk of /proc/gone/x fails")
 
 
 def test_a_read_only_and_a_failing_disk(home: Path) -> None:
-    assert diskerrors.told(OSError(errno.EROFS, "Read-only file system")) == f"the disk of {home} is read-only"
-    assert diskerrors.told(OSError(errno.EIO, "Input/output error")) == f"the disk of {home} fails: Input/output error"
+    assert diskerrors.describe(OSError(errno.EROFS, "Read-only file system")) == f"the disk of {home} is read-only"
+    assert (
+        diskerrors.describe(OSError(errno.EIO, "Input/output error")) == f"the disk of {home} fails: Input/output error"
+    )
 
 
 def test_other_errors_are_none_of_the_disk() -> None:

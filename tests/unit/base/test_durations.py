@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 
 
 def test_a_duration_counts_below_the_next_bound() -> None:
-    durations = Durations((0.1, 1.0))
+    durations = DurationHistogram((0.1, 1.0))
     for seconds in (0.05, 0.1, 0.5, 7.0):
         durations.observe(seconds)
     assert durations.counts == [2, 1, 1]
@@ -16,7 +16,7 @@ def test_a_duration_counts_below_the_next_bound() -> None:
 
 
 def test_what_fails_has_no_duration() -> None:
-    durations = Durations()
+    durations = DurationHistogram()
     with durations.timed():
         pass
     with pytest.raises(KeyError), durations.timed():

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
-from base.ipc.channel import MESSAGE_BYTES_MAX, Line
+from base.ipc.channel import MESSAGE_BYTES_MAX, Channel
 
 
 class Note(msgspec.Struct):
@@ -18,19 +18,19 @@ class Note(msgspec.Struct):
 
 
 @pytest_asyncio.fixture
-async def ends() -> AsyncIterator[tuple[Line, socket.socket]]:
+async def ends() -> AsyncIterator[tuple[Channel, socket.socket]]:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    line = await Line.over(ours)
+    line = await Channel.over(ours)
     with theirs:
         yield line, theirs
     line.close()
 
 
-async def test_messages_arrive_as_they_are_sent(ends: tuple[Line, socket.socket]) -> None:
+async def test_messages_arrive_as_they_are_sent(ends: tuple[Channel, socket.socket]) -> None:
     line, other = ends
     other.setblocking(False)
-    there = await Line.over(other.dup())
+    there = await Channel.over(other.dup())
     for message in (Note("a"), b"\xff", "100x24"):
         await there.send(message)
     assert await line.receive(Note) == Note("a")
@@ -47,7 +47,7 @@ async def test_messages_arrive_as_they_are_sent(ends: tuple[Line, socket.socket]
         struct.pack(">I", 9) + b"short",
     ],
 )
-async def test_what_is_no_message_ends_the_connection(ends: tuple[Line, socket.socket], sent: bytes) -> None:
+async def test_what_is_no_message_ends_the_connection(ends: tuple[Channel, socket.socket], sent: bytes) -> None:
     line, other = ends
     other.sendall(sent)
     other.shutdown(socket.SHUT_WR)

@@ -9,14 +9,14 @@ from worker.engine.builder.dockerfile.evaluate import State
 from worker.engine.builder.dockerfile.parser import BadLine, parse
 from worker.engine.builder.dockerfile.stages import plan
 from worker.engine.builder.dockerfile.typos import nearest
-from worker.engine.builder.dockerfile.validate import look_ahead
+from worker.engine.builder.dockerfile.validate import validate_stage
 
 
 def told(*lines: str, stage: int = 0, named: str = "") -> list[str]:
     todo = plan(parse("\n".join(("FROM a AS one", *lines))), "", {})
     state = State({"Env": ["PATH=/bin"]}, BuildArguments({}), last_wins=True)
     state.stand_on(state.config)
-    found = look_ahead(todo.stages[stage].steps, state, todo.stages, stage, lambda name: name == named)
+    found = validate_stage(todo.stages[stage].steps, state, todo.stages, stage, lambda name: name == named)
     return [each.short for each in found]
 
 

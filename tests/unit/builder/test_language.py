@@ -13,7 +13,7 @@ from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile.dependencies import context_paths, stages_for
 from worker.engine.builder.dockerfile.lint import Finding, checks_of, lint
 from worker.engine.builder.dockerfile.modes import parse_mode
-from worker.engine.builder.dockerfile.mountflags import MountWish, parse_mounts
+from worker.engine.builder.dockerfile.mountflags import MountRequest, parse_mounts
 from worker.engine.builder.dockerfile.parser import BadLine, parse, parse_trigger, trigger_of
 from worker.engine.builder.dockerfile.stages import plan
 
@@ -85,16 +85,16 @@ def test_mounts() -> None:
         "type=tmpfs,target=/t,size=2m,rw=false", '"target=/a,b",from=other,rw=true', "target=/b,id=x",
     ]  # fmt: skip
     assert parse_mounts(texts, "/w", str) == [
-        MountWish("bind", "/w/src", source="a", id="/w/src"),
-        MountWish("cache", "/c", id="x", sharing="locked", mode=0o700, uid=5),
-        MountWish("secret", "/run/secrets/s", id="s", required=True, mode=0o400),
-        MountWish("secret", "", id="t", env="T", mode=0o400),
-        MountWish("secret", "/etc/key", id="key", mode=0o400),
-        MountWish("ssh", "/run/buildkit/ssh_agent.0", id="default", mode=0o600),
-        MountWish("ssh", "/run/buildkit/ssh_agent.1", id="two", mode=0o600),
-        MountWish("tmpfs", "/t", id="/t", size=2 << 20),
-        MountWish("bind", "/a,b", origin="other", id="/a,b", writable=True),
-        MountWish("bind", "/b", id="x"),
+        MountRequest("bind", "/w/src", source="a", id="/w/src"),
+        MountRequest("cache", "/c", id="x", sharing="locked", mode=0o700, uid=5),
+        MountRequest("secret", "/run/secrets/s", id="s", required=True, mode=0o400),
+        MountRequest("secret", "", id="t", env="T", mode=0o400),
+        MountRequest("secret", "/etc/key", id="key", mode=0o400),
+        MountRequest("ssh", "/run/buildkit/ssh_agent.0", id="default", mode=0o600),
+        MountRequest("ssh", "/run/buildkit/ssh_agent.1", id="two", mode=0o600),
+        MountRequest("tmpfs", "/t", id="/t", size=2 << 20),
+        MountRequest("bind", "/a,b", origin="other", id="/a,b", writable=True),
+        MountRequest("bind", "/b", id="x"),
     ]
 
 

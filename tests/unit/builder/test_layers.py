@@ -97,7 +97,7 @@ def roots(tmp_path: Path) -> Iterator[tuple[int, int, Path]]:
 
 def put(roots: tuple[int, int, Path], text: str, destination: str, owner: tuple[int, int] = (0, 0)) -> None:
     for source in sources.find_sources(roots[0], text, what="COPY", unpack=False, from_context=True):
-        copying.copy(source, roots[1], destination, copying.Look(owner))
+        copying.copy(source, roots[1], destination, copying.FileAttrs(owner))
 
 
 def test_copy(roots: tuple[int, int, Path]) -> None:

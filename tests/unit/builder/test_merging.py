@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from worker.engine.builder.steps.copying import copy
-from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.sources import Source, find_sources
-from worker.engine.builder.steps.staging import Aside
+from worker.engine.builder.steps.staging import Staging
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]
 
@@ -59,11 +59,11 @@ def seen(root: Path) -> Seen:
     return found
 
 
-def put(home: Path, source: Source, base: dict[str, str], aside: Aside | None) -> Seen:
+def put(home: Path, source: Source, base: dict[str, str], aside: Staging | None) -> Seen:
     plant(home / "root", base)
     root = os.open(home / "root", os.O_RDONLY | os.O_DIRECTORY)
     try:
-        copy(source, root, "/", Look(), aside)
+        copy(source, root, "/", FileAttrs(), aside)
         if aside is not None:
             aside.move_in(home / "root")
     finally:
@@ -83,7 +83,7 @@ def test_aside_or_in_place_is_the_same(files: dict[str, str], base: dict[str, st
                 (home / place).mkdir()
             plain = put(home / "one", source, base, None)
             source = Source(origin, "", True, source.digest, "", lent=lent)
-            assert put(home / "two", source, base, Aside(home / "two/aside")) == plain
+            assert put(home / "two", source, base, Staging(home / "two/aside")) == plain
         finally:
             os.close(origin)
 
@@ -91,7 +91,7 @@ def test_aside_or_in_place_is_the_same(files: dict[str, str], base: dict[str, st
 def test_a_file_is_lent_only_as_it_is(tmp_path: Path) -> None:
     plant(tmp_path / "files", {"a": "one", "b": "two"})
     os.chown(tmp_path / "files/b", 7, 7)
-    aside = Aside(tmp_path / "aside")
+    aside = Staging(tmp_path / "aside")
     aside.home.mkdir()
     origin = os.open(tmp_path / "files", os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -14,7 +14,7 @@ from api.errors import InvalidArgument
 from base.offload import Pool
 from worker.engine.builder.downloads import download
 from worker.engine.builder.steps.copying import copy, make_directories
-from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.sources import find_sources
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]
@@ -78,7 +78,7 @@ def test_owners_of_an_archive_s_files(
         archive.addfile(member)
     context = os.open(home, os.O_RDONLY | os.O_DIRECTORY)
     (source,) = find_sources(context, "a.tar", what="ADD", unpack=True, from_context=True)
-    copy(source, root, "/to/", Look(archived=archived))
+    copy(source, root, "/to/", FileAttrs(archived=archived))
     os.close(context)
     found = os.stat("to/f", dir_fd=root)
     assert (found.st_uid, found.st_gid) == owner
@@ -87,7 +87,7 @@ def test_owners_of_an_archive_s_files(
 def test_a_name_with_a_nul_is_refused(root: int) -> None:
     (source,) = find_sources(root, "file", what="COPY", unpack=False, from_context=True)
     with pytest.raises(InvalidArgument, match="failed to copy"):
-        copy(source, root, "/a\0b", Look())
+        copy(source, root, "/a\0b", FileAttrs())
 
 
 @pytest.mark.parametrize(

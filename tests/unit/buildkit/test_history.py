@@ -25,7 +25,7 @@ from worker.engine.buildkit.messages import (
 def built(kept: History, ref: str, *news: StatusResponse) -> None:
     with kept.recorded(ref, []):
         for each in news:
-            kept.told(ref, each)
+            kept.record_progress(ref, each)
 
 
 async def records(kept: History, ref: str = "", limit: int = 0) -> list[HistoryRecord]:
@@ -39,8 +39,8 @@ async def test_how_a_build_went() -> None:
 
     def fail() -> None:
         with kept.recorded("one", []):
-            kept.asked("one", "dockerfile.v0", {"target": "t"})
-            kept.told("one", StatusResponse(vertexes=steps))
+            kept.record_request("one", "dockerfile.v0", {"target": "t"})
+            kept.record_progress("one", StatusResponse(vertexes=steps))
             assert kept.log("one") is None, "it still runs"
             raise InvalidArgument("no such stage")
 
@@ -82,9 +82,9 @@ async def test_changes_are_told_as_they_come() -> None:
     async with aclosing(kept.listen(HistoryRequest())) as events:  # type: ignore[type-var]
         first: HistoryEvent = await anext(events)
         built(kept, "new")
-        told = [
+        record_progress = [
             (event.type, event.record.ref)
             for event in [first, await anext(events), await anext(events)]
             if event.record
         ]
-    assert told == [(1, "old"), (0, "new"), (1, "new")]
+    assert record_progress == [(1, "old"), (0, "new"), (1, "new")]

@@ -36,13 +36,13 @@ def test_which_syntax_is_built_in(syntax: str, known: bool) -> None:
 
 
 def test_where_files_come_from() -> None:
-    def places(**options: str) -> tuple[str, str]:
-        found = read(FRONTEND, options, {}).places
+    def locations(**options: str) -> tuple[str, str]:
+        found = read(FRONTEND, options, {}).locations
         return found["context"], found["dockerfile"]
 
-    assert places() == ("context", "dockerfile")
-    assert places(context="https://x/y.git") == ("https://x/y.git", "https://x/y.git")
-    assert places(context="https://x/y.git", dockerfilekey="dockerfile") == ("https://x/y.git", "dockerfile")
+    assert locations() == ("context", "dockerfile")
+    assert locations(context="https://x/y.git") == ("https://x/y.git", "https://x/y.git")
+    assert locations(context="https://x/y.git", dockerfilekey="dockerfile") == ("https://x/y.git", "dockerfile")
 
 
 def test_what_names_stand_for() -> None:
@@ -54,7 +54,7 @@ def test_what_names_stand_for() -> None:
     }
     asked = read(FRONTEND, options, {"0-base": "sha256:1"})
     assert asked.contexts == {"image": "busybox:1", "files": "", "web": "", "built": "sha256:1"}
-    assert (asked.places["files"], asked.places["web"]) == ("files-1", "https://x/y.git")
+    assert (asked.locations["files"], asked.locations["web"]) == ("files-1", "https://x/y.git")
 
 
 def test_several_platforms() -> None:

@@ -9,9 +9,9 @@ import pytest
 
 from api.errors import Unauthorized
 from base.clock import NS
-from base.mirroredfile import Twice
+from base.mirroredfile import MirroredFile
 from ca.autolock import FILE as LOCK
-from ca.autolock import Vault, new_unlock_key
+from ca.autolock import KeySealer, new_unlock_key
 from ca.identity import CERTIFICATE, KEY, NEXT_KEY, ROOT, Identity, IdentityStore
 from tests.unit.ca.swarm import new_cluster, new_identity
 
@@ -83,7 +83,7 @@ def test_the_certificate_for_renewal_is_kept_with_the_certificate(tmp_path: Path
 def test_a_key_of_somebody_else_is_an_error(tmp_path: Path) -> None:
     store = IdentityStore(tmp_path)
     store.save(OLD)
-    for path in Twice.beside(tmp_path, KEY):
+    for path in MirroredFile.beside(tmp_path, KEY):
         path.write_bytes(NEW.key_pem)
     with pytest.raises(ValueError, match="no key for the node certificate"):
         store.load()
@@ -95,7 +95,7 @@ def test_a_key_of_somebody_else_is_an_error(tmp_path: Path) -> None:
 def test_a_lost_file_is_back_from_its_other_copy(tmp_path: Path, name: str, how: str, *, second: bool) -> None:
     store = IdentityStore(tmp_path / "certificates")
     store.save(NEW)
-    path = Twice.beside(tmp_path / "certificates", name)[second]
+    path = MirroredFile.beside(tmp_path / "certificates", name)[second]
     whole = path.read_bytes()
     older = {CERTIFICATE: BEFORE.certificate_pem, KEY: BEFORE.key_pem, ROOT: BEFORE.root_pem}[name]
     path.unlink()
@@ -114,7 +114,7 @@ def test_a_certificate_without_both_copies_of_a_file_is_an_error(tmp_path: Path)
     store = IdentityStore(tmp_path)
     for name in (CERTIFICATE, ROOT):
         store.save(OLD)
-        for path in Twice.beside(tmp_path, name):
+        for path in MirroredFile.beside(tmp_path, name):
             path.write_bytes(b"")
         with pytest.raises(ValueError, match=f"{name} is .*damaged"):
             store.load()
@@ -130,21 +130,23 @@ def test_an_identity_of_an_older_release_gets_its_second_copy_when_it_is_loaded(
 
 
 def test_with_autolock_no_copy_has_a_plain_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    vault = Vault(tmp_path / "certificates")
-    store = IdentityStore(tmp_path / "certificates", vault)
+    sealer = KeySealer(tmp_path / "certificates")
+    store = IdentityStore(tmp_path / "certificates", sealer)
     store.save(NEW)
     key = new_unlock_key()
-    vault.lock(key)
+    sealer.lock(key)
     store.save(NEW)
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"PRIVATE KEY" in path.read_bytes()]
     for renames in range(8):
         IdentityStore(tmp_path / "certificates").save(NEW)  # as without a lock
         save_and_crash(store, renames, monkeypatch)
-        first, second = (b"PRIVATE KEY" in path.read_bytes() for path in Twice.beside(tmp_path / "certificates", KEY))
+        first, second = (
+            b"PRIVATE KEY" in path.read_bytes() for path in MirroredFile.beside(tmp_path / "certificates", KEY)
+        )
         assert first or not second, "what is sealed in one place is plain in none"
     for name in (KEY, LOCK):
         (tmp_path / "certificates" / name).unlink()
-    later = Vault(tmp_path / "certificates")
+    later = KeySealer(tmp_path / "certificates")
     with pytest.raises(Unauthorized, match="locked"):
         IdentityStore(tmp_path / "certificates", later).load()
     later.open(key)

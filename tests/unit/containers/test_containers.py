@@ -197,7 +197,7 @@ async def test_the_answer_to_a_removal_comes_before_its_event(bench: Bench) -> N
     async def answer() -> None:
         seen.append(bench.actions())
 
-    await bench.containers.remove(container_id, answer=answer)
+    await bench.containers.remove(container_id, respond=answer)
     assert seen == [["create"]]
     assert bench.actions() == ["create", "destroy"]
 

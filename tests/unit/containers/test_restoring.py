@@ -170,7 +170,7 @@ async def test_a_network_joined_right_before_a_crash_is_kept(bench: Bench) -> No
 async def test_a_removal_cut_short_is_finished(bench: Bench) -> None:
     container_id = await bench.create("web")
     container = bench.containers.get(container_id)
-    await bench.containers._kit.store.save(container, status="removing")
+    await bench.containers._deps.store.save(container, status="removing")
     after = await bench.again()
     with pytest.raises(NotFound):
         await after.inspect("web")

@@ -26,11 +26,11 @@ from worker.engine.containers.config.binds import Bind, parse_bind, parse_volume
 from worker.engine.containers.config.config import check_command, merge_config
 from worker.engine.containers.config.detach import DEFAULT_KEYS, DetachScanner, parse_keys
 from worker.engine.containers.config.hostconfig import (
-    check_ahead,
     check_options,
     check_realtime,
     normalise,
     parse_cpuset,
+    precheck,
 )
 from worker.engine.containers.config.names import check_name, random_name
 from worker.engine.containers.config.security import (
@@ -42,7 +42,7 @@ from worker.engine.containers.config.security import (
 )
 from worker.engine.containers.config.signals import parse_signal
 from worker.engine.containers.lifecycle.oci import tmpfs_options
-from worker.engine.containers.lifecycle.restarts import STEADY_NS, Again, after_exit, at_daemon_start
+from worker.engine.containers.lifecycle.restarts import STEADY_NS, RestartDecision, after_exit, at_daemon_start
 from worker.engine.containers.lifecycle.start import exit_code_of
 from worker.engine.containers.lifecycle.update import merge
 from worker.engine.containers.model import ContainerRecord
@@ -185,7 +185,7 @@ def test_bad_configurations(fields: dict[str, Any], text: str) -> None:
 def check_host(asked: HostConfig) -> None:
     host, _ = normalise(asked, {0, 1})
     check_options(host)
-    check_ahead(host)
+    precheck(host)
 
 
 @pytest.mark.parametrize(
@@ -399,7 +399,7 @@ def test_volumes_from() -> None:
 # --- restart and states ----------------------------------------------------------------------------------------
 
 
-def again(name: str, **facts: Any) -> Again | None:
+def again(name: str, **facts: Any) -> RestartDecision | None:
     defaults: dict[str, Any] = {"exit_code": 1, "ran_ns": 0, "failures": 0, "manually_stopped": False}
     return after_exit(RestartPolicy(name=name, maximum_retry_count=facts.pop("most", 0)), **(defaults | facts))
 
@@ -419,9 +419,9 @@ def test_restart_decisions() -> None:
 def test_restart_delays_double_from_a_tenth_and_are_forgiven() -> None:
     delays = [result.delay_s for failures in range(5) if (result := again("always", failures=failures))]
     assert delays == [0.1, 0.2, 0.4, 0.8, 1.6]
-    assert again("always", failures=40) == Again(60.0, 41)
-    assert again("always", failures=9, ran_ns=STEADY_NS) == Again(0.1, 1)
-    assert again("on-failure", most=3, failures=2, ran_ns=STEADY_NS) == Again(0.1, 3)
+    assert again("always", failures=40) == RestartDecision(60.0, 41)
+    assert again("always", failures=9, ran_ns=STEADY_NS) == RestartDecision(0.1, 1)
+    assert again("on-failure", most=3, failures=2, ran_ns=STEADY_NS) == RestartDecision(0.1, 3)
     assert again("on-failure", most=3, failures=3, ran_ns=STEADY_NS) is None
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from worker.engine.containers import dockerpaths
-from worker.engine.containers.dockerpaths import StandIns
+from worker.engine.containers.dockerpaths import DockerPaths
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ async def test_remains_of_an_engine_are_no_engine(docker_socket: Path, tmp_path:
     with socket.socket(socket.AF_UNIX) as link:
         link.bind(str(ours))
         link.listen()
-        engine = StandIns(ours, tmp_path)
+        engine = DockerPaths(ours, tmp_path)
         assert await engine.of(str(docker_socket)) == ours, "nothing is there"
         docker_socket.touch()
         assert await engine.of(str(docker_socket)) == ours, (
@@ -37,7 +37,7 @@ async def test_remains_of_an_engine_are_no_engine(docker_socket: Path, tmp_path:
 async def test_directories_of_dockerd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dockerpaths, "DATA", str(tmp_path / "docker"))
     monkeypatch.setattr(dockerpaths, "VOLUMES", str(tmp_path / "docker/volumes"))
-    engine = StandIns(None, tmp_path / "shoal")
+    engine = DockerPaths(None, tmp_path / "shoal")
     assert await engine.of(f"{tmp_path}/docker/") == tmp_path / "shoal"
     assert await engine.of(f"{tmp_path}/docker/volumes") == tmp_path / "shoal/volumes"
     assert await engine.of(f"{tmp_path}/docker/other") is None

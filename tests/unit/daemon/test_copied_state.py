@@ -16,7 +16,7 @@ from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
 def problems(swarm: Swarm) -> str:
     assert swarm.first.manager is not None
-    return "\n".join(each.what for each in swarm.first.manager.troubles())
+    return "\n".join(each.what for each in swarm.first.manager.problems())
 
 
 async def test_a_manager_whose_disk_was_rolled_back_joins_again_under_a_new_id(tmp_path: Path) -> None:
@@ -50,7 +50,7 @@ async def test_a_cloned_manager_stays_off_until_the_original_is_gone(tmp_path: P
         shutil.copytree(original.root, clone.root)
         state = read_state(clone.directory)
         assert state is not None
-        write_state(clone.directory, replace(state, listen_addr=elsewhere, listen_asked=elsewhere))
+        write_state(clone.directory, replace(state, listen_addr=elsewhere, requested_listen=elsewhere))
         async with original.up() as first:
             await until(lambda: first.clock() is not None)
             async with clone.up(elsewhere) as second:

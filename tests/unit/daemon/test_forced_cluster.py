@@ -14,7 +14,7 @@ from api.types.cluster import SwarmInit
 from api.types.dispatch import ManagerPeer, SessionMessage
 from base.clock import NS
 from ca.autolock import FILE as LOCK_FILE
-from ca.autolock import Vault, new_unlock_key
+from ca.autolock import KeySealer, new_unlock_key
 from ca.tls import channel
 from daemon.commands.backup import restore, take
 from daemon.swarm import splitbrain
@@ -42,10 +42,10 @@ def open_log(aside: Path, scratch: Path, unlock_key: str = "") -> int:
     for path in aside.parent.glob(f"{aside.name}*"):
         suffix = path.name.removeprefix(aside.name)
         shutil.copy(path, scratch / names.get(suffix, f"raft.db{suffix}"))
-    vault = Vault(scratch / "certificates")
+    sealer = KeySealer(scratch / "certificates")
     if unlock_key:
-        vault.open(unlock_key)
-    return check_log(scratch, CLOCK, vault)
+        sealer.open(unlock_key)
+    return check_log(scratch, CLOCK, sealer)
 
 
 async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overridden(tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overri
         await membership.init(force)
         assert not (node.directory / OVERRIDE_FILE).exists()
         await until(lambda: bool(membership.manager().rival_addr()))
-        assert "old swarm was still running" in membership.manager().troubles()[0].what
+        assert "old swarm was still running" in membership.manager().problems()[0].what
         await second.control().create_service(service_spec("after"))
         assert [each.spec.name for each in await swarm.first.control().list_services({})] == ["after"]
         assert await membership.manager().control.list_services({}) == []
@@ -140,11 +140,11 @@ async def test_autolock_covers_a_log_that_was_set_aside(tmp_path: Path) -> None:
     directory, scratch = swarm.first.directory, tmp_path / "scratch"
     logarchive.set_aside(directory)
     (aside,) = logs_set_aside(directory)
-    vault, first, second = Vault(directory / "certificates"), new_unlock_key(), new_unlock_key()
+    sealer, first, second = KeySealer(directory / "certificates"), new_unlock_key(), new_unlock_key()
     for unlock_key in (first, second):
-        vault.lock(unlock_key)
-        logarchive.reseal(directory, vault)
-    vault.remove()  # as after a demotion
+        sealer.lock(unlock_key)
+        logarchive.reseal(directory, sealer)
+    sealer.remove()  # as after a demotion
     for wrong in ("", first):
         with pytest.raises(Unauthorized):
             open_log(aside, scratch, wrong)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from api.errors import Unavailable
-from daemon.commands.install import _need_programs, open_place
+from daemon.commands.install import _need_programs, writable_ancestor
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners need root")]
 
@@ -24,9 +24,9 @@ def test_a_program_that_others_can_replace(tmp_path: Path) -> None:
     program.parent.mkdir(parents=True)
     program.write_text("")
     program.chmod(0o755)
-    assert open_place(program) is None  # /tmp is open to all, but nobody can rename what is another's there
+    assert writable_ancestor(program) is None  # /tmp is open to all, but nobody can rename what is another's there
     (tmp_path / "shoal").chmod(0o777)
-    assert open_place(program) == tmp_path / "shoal"
+    assert writable_ancestor(program) == tmp_path / "shoal"
     (tmp_path / "shoal").chmod(0o755)
     os.chown(program.parent, 1000, 0)
-    assert open_place(program) == program.parent
+    assert writable_ancestor(program) == program.parent

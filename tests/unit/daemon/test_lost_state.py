@@ -17,7 +17,7 @@ from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.objects import NodeState as NodeStatus
 from daemon.swarm import state as files
 from daemon.swarm.membership import Membership
-from daemon.swarm.state import NodeState, mend_state, read_state, write_state
+from daemon.swarm.state import NodeState, read_state, repair_state, write_state
 from tests.unit.daemon.nodes import Node, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
@@ -188,10 +188,10 @@ def test_state_json_is_back_from_its_second_copy(tmp_path: Path) -> None:
     for damage in (b"", b'{"listen_addr":"0.0', b"\x00\xff"):
         (tmp_path / "state.json").write_bytes(damage)
         assert read_state(tmp_path) == STATE
-        mend_state(tmp_path)
+        repair_state(tmp_path)
         (tmp_path / "state.json.copy").unlink()
         assert read_state(tmp_path) == STATE
-        mend_state(tmp_path)
+        repair_state(tmp_path)
     assert (tmp_path / "state.json.copy").exists()
 
 

@@ -24,12 +24,12 @@ def state(**fields: str | bool) -> NodeState:
         (state(), "", {"eth0": OLD, "eth1": NEW}, OLD),  # a second interface moves nobody
         (state(), "", {}, OLD),  # not up yet
         (state(), "", {"eth0": NEW, "eth1": "10.7.7.7"}, OLD),  # ambiguous
-        (state(advertise_asked="eth0"), "", {"eth0": NEW}, NEW),
-        (state(advertise_asked=OLD), "", {"eth0": NEW}, OLD),  # never this host's own: others translate it
-        (state(advertise_asked=OLD, advertise_local=True), "", {"eth0": OLD, "eth1": NEW}, OLD),
-        (state(advertise_asked=OLD, advertise_local=True), "", {"eth0": NEW}, NEW),  # it was, and is no more
-        (state(advertise_asked=OLD), NEW, {"eth0": NEW}, NEW),  # until the operator says otherwise
-        (state(advertise_asked=OLD, default_advertise=NEW), NEW, {"eth0": NEW}, OLD),
+        (state(requested_advertise="eth0"), "", {"eth0": NEW}, NEW),
+        (state(requested_advertise=OLD), "", {"eth0": NEW}, OLD),  # never this host's own: others translate it
+        (state(requested_advertise=OLD, advertise_local=True), "", {"eth0": OLD, "eth1": NEW}, OLD),
+        (state(requested_advertise=OLD, advertise_local=True), "", {"eth0": NEW}, NEW),  # it was, and is no more
+        (state(requested_advertise=OLD), NEW, {"eth0": NEW}, NEW),  # until the operator says otherwise
+        (state(requested_advertise=OLD, default_advertise=NEW), NEW, {"eth0": NEW}, OLD),
     ],
 )
 def test_the_address_that_others_are_told(
@@ -39,14 +39,14 @@ def test_the_address_that_others_are_told(
 
 
 def test_a_listening_address_that_is_gone_moves_along() -> None:
-    before = state(listen_addr=f"{OLD}:2377", listen_asked=OLD, advertise_asked=OLD)
+    before = state(listen_addr=f"{OLD}:2377", requested_listen=OLD, requested_advertise=OLD)
     after = readdressed(before, "eth0", Interfaces(eth0=NEW))
     assert (after.listen_addr, after.advertise_addr) == (f"{NEW}:2377", f"{NEW}:2377")
     assert readdressed(after, "eth0", Interfaces(eth0=NEW)) == after
 
 
 def test_listening_on_an_interface_follows_it() -> None:
-    before = state(listen_addr=f"{OLD}:4000", listen_asked="eth0:4000")
+    before = state(listen_addr=f"{OLD}:4000", requested_listen="eth0:4000")
     assert readdressed(before, "", Interfaces(eth0=NEW)).listen_addr == f"{NEW}:4000"
     assert readdressed(before, "", Interfaces(eth1=NEW)) == before
 

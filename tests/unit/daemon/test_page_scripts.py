@@ -66,7 +66,7 @@ def test_a_screen_has_colours_and_answers() -> None:
     assert (found["first"], found["answers"], found["keys"]) == ("bold ink1", ["\x1b[1;2R"], "O")
 
 
-def troubles(*messages: dict[str, Any]) -> Any:
+def problems(*messages: dict[str, Any]) -> Any:
     """What a person is told."""
     return run(
         "model.js",
@@ -82,19 +82,19 @@ RUNNING = [["t1", "s", "n1", 1, "running", "running", 1000, ""], ["t2", "s", "n2
 
 
 def test_all_is_well() -> None:
-    assert troubles(BEGIN, {"Tasks": RUNNING}, {"Whole": True}) == []
+    assert problems(BEGIN, {"Tasks": RUNNING}, {"Whole": True}) == []
 
 
 def test_what_managers_find_wrong_comes_first() -> None:
     starts = {"Tasks": [RUNNING[0], ["t2", "s", "n2", 2, "preparing", "running", 1115, "its image is being pulled"]]}
     on_its_way = ["busy", "web: 1 of 2 tasks run", "its image is being pulled"]
-    assert troubles(BEGIN, starts, {"Whole": True}) == [on_its_way]
+    assert problems(BEGIN, starts, {"Whole": True}) == [on_its_way]
     down = {"About": "nodes", "Kind": "node", "ID": "n2", "What": "Node w1 is down", "Why": "heartbeat failure"}
     told = ["bad", "Node w1 is down", "heartbeat failure"]
-    assert troubles(BEGIN, starts, {"Troubles": [down]}) == [told, on_its_way]
+    assert problems(BEGIN, starts, {"Troubles": [down]}) == [told, on_its_way]
     fails = {"About": "tasks", "Kind": "service", "ID": "s", "What": "web exits with 3 after 1 s, 14 times in 20 min"}
-    assert troubles(BEGIN, starts, {"Troubles": [fails]}) == [["bad", fails["What"], ""]], "each service is told once"
-    assert troubles(BEGIN, starts, {"Troubles": [down]}, {"Troubles": []}) == [on_its_way]
+    assert problems(BEGIN, starts, {"Troubles": [fails]}) == [["bad", fails["What"], ""]], "each service is told once"
+    assert problems(BEGIN, starts, {"Troubles": [down]}, {"Troubles": []}) == [on_its_way]
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_what_managers_find_wrong_comes_first() -> None:
 def test_an_update_says_how_far_it_is(state: str, told: list[str]) -> None:
     web = {"ID": "s", "Name": "web", "Replicas": 2, "UpdateState": state, "UpdateMessage": "a task failed"}
     begin = BEGIN | {"Services": [web | {"UpdateDone": 1, "UpdateOf": 2}]}
-    assert troubles(begin, {"Tasks": RUNNING}, {"Whole": True}) == [told]
+    assert problems(begin, {"Tasks": RUNNING}, {"Whole": True}) == [told]
 
 
 def test_a_filter_finds_nodes_by_their_services() -> None:

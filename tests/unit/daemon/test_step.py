@@ -7,7 +7,7 @@ import pytest
 from api.errors import NotInSwarm
 from daemon.swarm.step import Action, Event, Phase, RaftLog, RoleEvent, manager_steps, rejoins, shown, step
 
-MEMBERS = (Phase.ENTERED, Phase.RETURNING, Phase.ACTIVE, Phase.STRANDED)
+MEMBERS = (Phase.ENTERED, Phase.RESTARTING, Phase.ACTIVE, Phase.ERROR)
 
 
 @pytest.mark.parametrize(
@@ -16,21 +16,21 @@ MEMBERS = (Phase.ENTERED, Phase.RETURNING, Phase.ACTIVE, Phase.STRANDED)
         ((Event.ENTER, Event.STARTED, Event.LEAVE), ("pending", "active", "inactive")),
         ((Event.ENTER, Event.FAILED, Event.ENTER), ("pending", "inactive", "pending")),
         ((Event.RETURN, Event.STARTED, Event.LEAVE), ("pending", "active", "inactive")),
-        ((Event.RETURN, Event.FAILED, Event.BEGUN_ANEW), ("pending", "error", "active")),
+        ((Event.RETURN, Event.FAILED, Event.FORCED_NEW_CLUSTER), ("pending", "error", "active")),
         ((Event.FILES_LOCKED, Event.RETURN, Event.STARTED), ("locked", "pending", "active")),
         ((Event.FILES_LOCKED, Event.FILES_LOST, Event.LEAVE), ("locked", "error", "inactive")),
         ((Event.FILES_LOST, Event.LEAVE, Event.ENTER), ("error", "inactive", "pending")),
     ],
 )
 def test_lives_of_a_node_as_docker_info_shows_them(events: tuple[Event, ...], states: tuple[str, ...]) -> None:
-    phase, seen = Phase.OUTSIDE, []
+    phase, seen = Phase.INACTIVE, []
     for event in events:
         phase = step(phase, event)
         seen.append(shown(phase))
     assert tuple(seen) == states
 
 
-@pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.OUTSIDE])
+@pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.INACTIVE])
 def test_who_has_a_membership_of_any_kind_enters_no_second_swarm(phase: Phase) -> None:
     with pytest.raises(NotInSwarm, match="already part of a swarm"):
         step(phase, Event.ENTER)
@@ -38,18 +38,18 @@ def test_who_has_a_membership_of_any_kind_enters_no_second_swarm(phase: Phase) -
 
 def test_a_node_outside_has_nothing_to_leave() -> None:
     with pytest.raises(NotInSwarm, match="not part of a swarm"):
-        step(Phase.OUTSIDE, Event.LEAVE)
+        step(Phase.INACTIVE, Event.LEAVE)
 
 
 @pytest.mark.parametrize("phase", MEMBERS)
 def test_a_member_whose_new_beginning_fails_returns_to_what_it_was(phase: Phase) -> None:
-    assert step(phase, Event.BEGUN_ANEW) is Phase.ACTIVE
-    assert step(phase, Event.RETURN) is Phase.RETURNING
+    assert step(phase, Event.FORCED_NEW_CLUSTER) is Phase.ACTIVE
+    assert step(phase, Event.RETURN) is Phase.RESTARTING
 
 
 @pytest.mark.parametrize("outcome", [Event.STARTED, Event.FAILED])
 def test_a_start_that_ends_after_the_user_has_left_changes_nothing(outcome: Event) -> None:
-    assert step(step(Phase.RETURNING, Event.LEAVE), outcome) is Phase.OUTSIDE
+    assert step(step(Phase.RESTARTING, Event.LEAVE), outcome) is Phase.INACTIVE
 
 
 def test_only_a_node_that_has_just_entered_waits_for_the_managers() -> None:
@@ -58,7 +58,7 @@ def test_only_a_node_that_has_just_entered_waits_for_the_managers() -> None:
 
 
 def test_a_manager_without_its_log_is_an_error_once_the_node_is_back() -> None:
-    assert shown(Phase.RETURNING, lost_log=True) == "pending"
+    assert shown(Phase.RESTARTING, lost_log=True) == "pending"
     assert shown(Phase.ACTIVE, lost_log=True) == "error"
 
 

@@ -17,13 +17,13 @@ from aiohttp import web
 from api.errors import Forbidden, NotInSwarm
 from api.server.app import App
 from api.server.http import Route
-from base.ipc.channel import Line
+from base.ipc.channel import Channel
 from daemon.commands.open import link
 from daemon.ui import wire
 from daemon.ui.address import certified, found_at
 from daemon.ui.allowed import is_allowed
-from daemon.ui.backend import Desk
-from daemon.ui.server import HEADER, Page, read_files
+from daemon.ui.backend import UiBackend
+from daemon.ui.server import HEADER, UiServer, read_files
 from daemon.ui.sessions import IDLE_S, KEY_S, Sessions
 from tests.unit.registry.test_certificates import Authority
 
@@ -89,7 +89,7 @@ class Daemon:
 
     def __init__(self) -> None:
         self.changes: list[tuple[str, str, Any]] = []
-        self.picture: list[bytes] | None = None
+        self.overview: list[bytes] | None = None
 
     def routes(self) -> list[Route]:
         async def info(request: web.Request) -> web.StreamResponse:
@@ -100,9 +100,9 @@ class Daemon:
             return web.json_response({})
 
         async def pieces(request: web.Request) -> web.StreamResponse:
-            if self.picture is None:
+            if self.overview is None:
                 raise NotInSwarm("no manager here")
-            return await _stream(request, self.picture)
+            return await _stream(request, self.overview)
 
         async def events(request: web.Request) -> web.StreamResponse:
             return await _stream(request, [b'{"Type":"x"}\n{"Ty', b'pe":"y"}\n'])
@@ -133,8 +133,8 @@ async def serve(daemon: Daemon, directory: Path) -> App:
 
 
 class World:
-    def __init__(self, daemon: Daemon, api: App, desk: Desk, url: str, client: aiohttp.ClientSession) -> None:
-        self.daemon, self.api, self.desk, self.url, self.client = daemon, api, desk, url, client
+    def __init__(self, daemon: Daemon, api: App, backend: UiBackend, url: str, client: aiohttp.ClientSession) -> None:
+        self.daemon, self.api, self.backend, self.url, self.client = daemon, api, backend, url, client
 
     async def ask(self, method: str, path: str, **more: Any) -> tuple[int, Any]:
         headers = {HEADER: "1"} | more.pop("headers", {})
@@ -143,7 +143,7 @@ class World:
             return answer.status, json.loads(text) if text else None
 
     async def enter(self, user: str = "ann") -> None:
-        status, _ = await self.ask("POST", "/session", json={"Key": self.desk.sessions.new_key(user)})
+        status, _ = await self.ask("POST", "/session", json={"Key": self.backend.sessions.new_key(user)})
         assert status == 204
 
 
@@ -151,16 +151,16 @@ class World:
 async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[World]:
     daemon, loop = Daemon(), asyncio.get_running_loop()
     api = await serve(daemon, tmp_path)
-    desk = Desk(str(tmp_path / "api.sock"), read_only=request.param)
-    page = Page(desk.dial, read_files(), names=("localhost",))
+    backend = UiBackend(str(tmp_path / "api.sock"), read_only=request.param)
+    page = UiServer(backend.dial, read_files(), names=("localhost",))
     server = await loop.create_server(page.app.protocol_factory(), "127.0.0.1", 0)
     page.app.add_listener(server)
     jar = aiohttp.CookieJar(unsafe=True)  # the address is a number
     async with aiohttp.ClientSession(cookie_jar=jar) as client:
-        found = World(daemon, api, desk, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", client)
+        found = World(daemon, api, backend, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", client)
         yield found
     await page.close()
-    await desk.close()
+    await backend.close()
     await found.api.close()
 
 
@@ -222,10 +222,10 @@ async def test_scripts_of_other_pages_get_nothing(world: World, headers: dict[st
 )
 async def test_the_desk_believes_no_server(world: World, what: wire.What, status: int) -> None:
     """A server that somebody controls can send anything."""
-    secret = world.desk.sessions.open(world.desk.sessions.new_key("ann"), "here:1")
+    secret = world.backend.sessions.open(world.backend.sessions.new_key("ann"), "here:1")
     for given, expected in ((secret, status), ("guess", 401)):
-        line = await Line.over(await world.desk.dial())
-        await line.send(wire.Asked(what, given, "here:1", "127.0.0.1"))
+        line = await Channel.over(await world.backend.dial())
+        await line.send(wire.ApiRequest(what, given, "here:1", "127.0.0.1"))
         assert (await line.receive(wire.Head)).status == expected
         line.close()
 
@@ -241,7 +241,7 @@ async def test_read_only_changes_nothing(world: World) -> None:
 
 
 async def test_the_cookie_is_the_browser_s_alone(world: World) -> None:
-    key = world.desk.sessions.new_key("ann")
+    key = world.backend.sessions.new_key("ann")
     async with world.client.post(f"{world.url}/session", json={"Key": key}, headers={HEADER: "1"}) as answer:
         cookie = answer.headers["Set-Cookie"]
     assert "HttpOnly" in cookie
@@ -263,7 +263,7 @@ async def _lines(world: World, wanted: int) -> list[Any]:
 
 async def test_the_feed_joins_picture_and_events(world: World) -> None:
     await world.enter()
-    world.daemon.picture = [b'{"Begins":true}\n{"Wh', b'ole":tr', b"ue}\n"]
+    world.daemon.overview = [b'{"Begins":true}\n{"Wh', b'ole":tr', b"ue}\n"]
     told = await _lines(world, 4)
     assert [each for each in told if "Event" not in each] == [{"Begins": True}, {"Whole": True}]
     assert [each["Event"]["Type"] for each in told if "Event" in each] == ["x", "y"]
@@ -280,7 +280,7 @@ def test_the_key_stays_out_of_requests() -> None:
 
 async def test_the_feed_outlives_the_daemon(world: World, tmp_path: Path) -> None:
     await world.enter()
-    world.daemon.picture = [b'{"Begins":true}\n']
+    world.daemon.overview = [b'{"Begins":true}\n']
     async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as answer:
 
         async def told(wanted: str) -> None:

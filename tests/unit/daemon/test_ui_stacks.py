@@ -12,11 +12,11 @@ import pytest
 from aiohttp import web
 
 from api.errors import InvalidArgument, Unavailable, Upstream
-from base.ipc.channel import Line
+from base.ipc.channel import Channel
 from daemon import stackcli
 from daemon.ui import stacks as stacks_module
 from daemon.ui import wire
-from daemon.ui.backend import Desk
+from daemon.ui.backend import UiBackend
 from daemon.ui.daemonapi import DaemonApi
 from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import newer
@@ -153,11 +153,11 @@ async def test_a_command_ends_at_its_deadline(stacks, pipe, monkeypatch):
 async def test_a_blocked_command_ends_with_its_client_or_with_the_web_ui(tmp_path, writes, pipe, verb):
     """A deployment outlives its client: half of it would be worse."""
     async with contextlib.AsyncExitStack() as cleanup:
-        desk = Desk(str(tmp_path / "api.sock"), read_only=False)
-        cleanup.push_async_callback(desk.close)
-        secret = desk.sessions.open(desk.sessions.new_key("ann"), "here:1")
-        line = await Line.over(await desk.dial())
-        await line.send(wire.Asked(wire.ChangeStack("shop", verb, pipe.file.file), secret, "here:1", "127.0.0.1"))
+        backend = UiBackend(str(tmp_path / "api.sock"), read_only=False)
+        cleanup.push_async_callback(backend.close)
+        secret = backend.sessions.open(backend.sessions.new_key("ann"), "here:1")
+        line = await Channel.over(await backend.dial())
+        await line.send(wire.ApiRequest(wire.ChangeStack("shop", verb, pipe.file.file), secret, "here:1", "127.0.0.1"))
         async with pipe.blocking():
             line.close()
             if verb == "deploy":

@@ -6,15 +6,15 @@ from types import SimpleNamespace
 from typing import Any
 
 from api.errors import Forbidden
-from api.server.authorization import Question
-from daemon.swarm.tunnelapi import Visitors
+from api.server.authorization import AuthzRequest
+from daemon.swarm.tunnelapi import TunnelApi
 
 
 class Judge:
     def __init__(self) -> None:
         self.asked: list[str] = []
 
-    async def ask(self, question: Question) -> None:
+    async def ask(self, question: AuthzRequest) -> None:
         self.asked.append(f"{question.request_method} {question.request_uri}")
         raise Forbidden("not you")
 
@@ -22,7 +22,7 @@ class Judge:
 async def test_this_node_s_own_authorization_plugins_are_asked() -> None:
     judge = Judge()
     engine: Any = SimpleNamespace(containers=SimpleNamespace(execs=None))
-    visitors = Visitors(engine, judge)
+    visitors = TunnelApi(engine, judge)
     reader, writer = await visitors.reach("abc")
     writer.write(b"GET /v1.44/containers/abc/json HTTP/1.0\r\nHost: shoald\r\n\r\n")
     answer = await reader.read()

@@ -10,7 +10,7 @@ import pytest
 
 from api.errors import Internal
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.database.spool import Late
+from worker.engine.database.spool import Spool
 
 
 class Thing(msgspec.Struct):
@@ -64,14 +64,14 @@ async def test_what_has_happened_is_written_when_there_is_room_again(tmp_path: P
 
 async def test_changes_left_by_a_killed_daemon_are_taken_up_unless_the_database_has_later_ones(tmp_path: Path) -> None:
     path = tmp_path / "late"
-    left = Late(path)
+    left = Spool(path)
     left.keep([("things", "one", b"1"), ("things", "two", None)], sequence=7, fleeting=False)
     for sequence, found in ((7, 2), (8, 0)):
-        next_one = Late(path)
+        next_one = Spool(path)
         next_one.load(sequence)
         assert len(next_one.all()) == found
     path.write_bytes(b"torn")
-    Late(path).load(7)
+    Spool(path).load(7)
 
 
 async def test_what_the_disk_may_have_later_outlives_the_daemon(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from worker.engine.database import file as database
-from worker.engine.database.mirror import Copies, Place, abandon, is_abandoned
+from worker.engine.database.mirror import Mirror, TableFiles, abandon, is_abandoned
 from worker.engine.database.records import Delete, Put, Records
 
 
@@ -25,7 +25,7 @@ class Thing(msgspec.Struct):
 @asynccontextmanager
 async def opened(root: Path) -> AsyncIterator[Records]:
     """`homes` have directories of their own, `things` have none."""
-    places = {"homes": Place(root / "homes", inside="home.json"), "told": None}
+    places = {"homes": TableFiles(root / "homes", inside="home.json"), "told": None}
     records = Records(root / "engine.db", places, [root / "homes"])
     await records.open()
     try:
@@ -228,7 +228,7 @@ async def test_a_disk_that_takes_no_second_copy_keeps_no_record_from_being_writt
         assert set(await records.all("things", Thing)) == {"one"}
         (tmp_path / "records/things").unlink()
         await records.write(Put("things", "two", Thing("y")))
-    found = Copies(tmp_path / "records")
+    found = Mirror(tmp_path / "records")
     assert {found.get("things", key) is not None for key in ("one", "two")} == {True}
 
 
@@ -245,7 +245,7 @@ async def test_the_directory_of_a_removed_record_is_marked_as_abandoned(tmp_path
 def test_a_directory_that_is_being_removed_stays_abandoned(tmp_path: Path) -> None:
     """The last state of a container may be filed after its removal has begun. It must not come back with the next start
     as the container that it was."""
-    copies = Copies(tmp_path / "records", {"homes": Place(tmp_path / "homes", inside="home.json")})
+    copies = Mirror(tmp_path / "records", {"homes": TableFiles(tmp_path / "homes", inside="home.json")})
     home = tmp_path / "homes/one"
     home.mkdir(parents=True)
     abandon(home)
@@ -258,7 +258,7 @@ def test_a_directory_that_is_being_removed_stays_abandoned(tmp_path: Path) -> No
 
 
 def test_a_file_says_in_plain_json_what_the_record_has(tmp_path: Path) -> None:
-    copies = Copies(tmp_path)
+    copies = Mirror(tmp_path)
     copies.put("things", "one", msgspec.msgpack.encode({"text": "x", "number": 7}))
     line = (tmp_path / "things/one.json").read_text().splitlines()[0]
     assert msgspec.json.decode(line) == {"table": "things", "key": "one", "value": {"text": "x", "number": 7}}

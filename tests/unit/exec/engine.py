@@ -14,10 +14,10 @@ from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.stream import LogOptions
-from api.types.usage import Spent
+from api.types.usage import CounterSample
 from base.clock import NS, rfc3339nano
 from worker.engine.logs.entries import LogLine
-from worker.exec.dependencies import Payloads
+from worker.exec.dependencies import DependencyStore
 from worker.exec.logs import read
 from worker.exec.step import Observation, Phase
 
@@ -47,7 +47,7 @@ class FakeEngine:
         self.pull_held = asyncio.Event()
         self.pull_held.set()
         self.networks: list[OverlayChange] = []
-        self.payloads = Payloads()
+        self.dependencies = DependencyStore()
         self.made = 0
         self.start_exit_code = 0
         """Of a container that could not be started."""
@@ -108,9 +108,9 @@ class FakeEngine:
         health = (box.health or self.health) if running else ""
         return Observation(box.phase, box.id, 7 if running else 0, box.exit_code, health=health)
 
-    def spent(self, pid: int) -> Spent | None:
+    def counters(self, pid: int) -> CounterSample | None:
         """All containers have the same main process, and keep `busy` of a processor busy."""
-        return Spent(int(time.monotonic() * self.busy * NS), 0)
+        return CounterSample(int(time.monotonic() * self.busy * NS), 0)
 
     async def prepare(self, task: Task) -> None:
         self._call("prepare", task.id)

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, Unavailable
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.secret import Payload, PayloadSpec
+from api.types.secret import Dependency, DependencySpec
 from api.types.swarm import ConfigReference, ContainerSpec, Driver, FileTarget, SecretReference, TaskSpec
 from tests.unit.exec.engine import Box, FakeEngine
 from tests.unit.exec.test_controller import TASK, Driven, running
-from worker.engine.containers.rootfs.secrets import HandedFile
-from worker.exec.dependencies import Payloads, used
+from worker.engine.containers.rootfs.secrets import SecretFile
+from worker.exec.dependencies import DependencyStore, used
 
 S = TaskState
 SPEC = ContainerSpec(
@@ -30,21 +30,23 @@ USING = replace(TASK, spec=TaskSpec(container_spec=SPEC))
 GOLANG = Driver(name="golang")
 
 
-def payload(payload_id: str, data: bytes, *, template: bool = False) -> Payload:
-    return Payload(id=payload_id, spec=PayloadSpec(name=payload_id, data=data, templating=GOLANG if template else None))
+def payload(dependency_id: str, data: bytes, *, template: bool = False) -> Dependency:
+    return Dependency(
+        id=dependency_id, spec=DependencySpec(name=dependency_id, data=data, templating=GOLANG if template else None)
+    )
 
 
-def holding(*payloads: Payload) -> Payloads:
-    held = Payloads()
-    held.hold(payloads, (), complete=True)
+def holding(*dependencies: Dependency) -> DependencyStore:
+    held = DependencyStore()
+    held.hold(dependencies, (), complete=True)
     return held
 
 
 def test_files_have_their_places_owners_and_modes() -> None:
     files = holding(payload("s", b"\xff{{"), payload("c", b"conf")).files(USING)
     assert files == [
-        HandedFile("/run/secrets/key", b"\xff{{", uid=7, gid=0, mode=0o440),
-        HandedFile("/etc/app", b"conf", uid=0, gid=8, mode=0o755),
+        SecretFile("/run/secrets/key", b"\xff{{", uid=7, gid=0, mode=0o440),
+        SecretFile("/etc/app", b"conf", uid=0, gid=8, mode=0o755),
     ]
     assert "conf" not in repr(files)
 
@@ -70,7 +72,7 @@ def test_an_error_is_text_whatever_the_template_is() -> None:
 
 
 async def test_only_a_managers_word_says_that_one_is_missing() -> None:
-    held = Payloads()
+    held = DependencyStore()
     await held.ready(TASK)
     with pytest.raises(Unavailable):
         held.files(USING)
@@ -102,14 +104,14 @@ async def test_a_start_after_a_restart_waits_for_the_manager(ends: bool) -> None
             await driven.reaches(S.SHUTDOWN)
             assert engine.calls == []
         else:
-            engine.payloads.hold([payload("s", b"1"), payload("c", b"2")], (), complete=True)
+            engine.dependencies.hold([payload("s", b"1"), payload("c", b"2")], (), complete=True)
             await driven.reaches(S.RUNNING)
 
 
 async def test_a_start_without_its_secret_fails_the_task() -> None:
     engine = FakeEngine()
     engine.boxes[TASK.id] = Box("c1")
-    engine.payloads = holding()
+    engine.dependencies = holding()
     driven = Driven(engine, USING, TaskStatus(state=S.READY))
     async with running(driven):
         assert "secret secret not found" in (await driven.reaches(S.FAILED)).err

@@ -60,14 +60,14 @@ def test_a_file_that_would_fill_the_disk_is_refused_at_its_header(fake: Disk, ro
         extract(archive_claiming(495 * MIB), root)
     assert refused.value.errno == errno.ENOSPC
     assert not list(tmp_path.iterdir())
-    assert "0.5 GB needed" in diskerrors.told(refused.value)
+    assert "0.5 GB needed" in diskerrors.describe(refused.value)
     for taken in (ExtractOptions(), ExtractOptions(may_fill=True)):
         with pytest.raises(InvalidArgument, match="unexpected end"):  # the header passes, and the content is missing
             extract(archive_claiming(480 * MIB if not taken.may_fill else 499 * MIB), root, taken)
 
 
 def test_many_small_files_count_and_the_disk_is_seldom_asked(fake: Disk) -> None:
-    writer = freespace.Room(Path("/"))
+    writer = freespace.FreeSpace(Path("/"))
     for _ in range(1000):
         writer.take(10)
     assert fake.looks == 1

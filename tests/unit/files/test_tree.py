@@ -97,9 +97,9 @@ def test_of_a_tree_in_use_what_goes_away_is_left_out(tmp_path: Path) -> None:
         (source / "c").unlink(missing_ok=True)
 
     with pytest.raises(FileNotFoundError):
-        copied(source, tmp_path / "still", Copying(tell=change))
+        copied(source, tmp_path / "still", Copying(on_progress=change))
     (source / "c").touch()
-    copied(source, tmp_path / "live", Copying(live=True, tell=change))
+    copied(source, tmp_path / "live", Copying(live=True, on_progress=change))
     assert sorted(os.listdir(tmp_path / "live")) == ["a", "b", "d"]
     assert told[-3:] == [5, 5, 5]
 

@@ -225,7 +225,7 @@ async def test_a_slow_client_makes_an_endless_worker_wait() -> None:
         while len(taken) < 3:
             report({"stream": "x"})
             reported += 1
-            await report.room()
+            await report.drain()
 
     async def send(message: Message) -> None:
         taken.append(message)

@@ -24,12 +24,12 @@ from base.clock import rfc3339nano
 from tests.unit.authority import Authority
 from worker.engine.logs.drivers import connections, formats, options
 from worker.engine.logs.drivers.driver import Driver
-from worker.engine.logs.drivers.info import About, chosen, tag
+from worker.engine.logs.drivers.info import ContainerInfo, chosen, tag
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.jsonfile import PART_BYTES, JsonFileLog
 from worker.engine.logs.reader import LogReader
 
-ABOUT = About(
+ABOUT = ContainerInfo(
     id="0123456789abcdef" * 4,
     name="web",
     image="busybox",

@@ -35,7 +35,7 @@ async def test_a_follower_is_told(tmp_path: Path) -> None:
         assert directories.watched() == 1
         asked = time.monotonic()
         ended.set()
-    assert time.monotonic() - asked < following.TOLD_SECONDS / 2, "the end is told, too"
+    assert time.monotonic() - asked < following.NOTIFIED_SECONDS / 2, "the end is told, too"
     assert sorted(number for number, _ in heard) == sorted([*range(40), *range(40)])
     late = sorted(at - written[number] for number, at in heard)
     assert late[len(late) // 2] < following.POLL_SECONDS, "told, not looked for"

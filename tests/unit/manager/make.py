@@ -37,18 +37,18 @@ from api.types.swarm import (
 from base.clock import NS
 from manager.controlapi.control import Control
 from manager.orchestrator.slots import Context
-from manager.overview.nodehealth import Lookout
-from manager.overview.watch import Pictures
+from manager.overview.nodehealth import NodeHealth
+from manager.overview.watch import OverviewWatch
 from manager.store.store import Store
-from manager.tunnels import Visits
+from manager.tunnels import Tunnels
 
 counter = itertools.count(1)
 
 
 def control_of(store: Store, leader: Any) -> Control:
     """The control API of a manager that has no more than a store and a way to the leader."""
-    pictures = Pictures(store, lambda: 0, Lookout(store, leader.execute))
-    return Control(store, leader, "m1", leader, pictures, Visits("", leader.execute))
+    overview_watch = OverviewWatch(store, lambda: 0, NodeHealth(store, leader.execute))
+    return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute))
 
 
 class Clock:

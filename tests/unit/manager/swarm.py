@@ -24,13 +24,13 @@ from api.types.swarm import (
     SwarmSpec,
     TaskSpec,
 )
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 from base.clock import NS, SystemClock
 from base.supervise import TaskOwner, cancel_and_wait
 from ca.client import join
 from ca.identity import Identity
 from ca.tls import channel
-from manager.cluster.bootstrap import found
+from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
 from manager.store.store import Store
 from raft.node import RaftNode
@@ -63,7 +63,7 @@ class Host:
         self.description = NodeDescription(hostname=name, nano_cpus=2 * NS, memory_bytes=2**30, level=LEVEL)
         self.manager: Manager | None = None
         self.addr = ""
-        self.use: NodeUse | None = None
+        self.use: NodeUsage | None = None
         """What its host is said to use."""
         self.heard: list[str] = []
         """The roles that the dispatcher told this node to have."""
@@ -93,7 +93,7 @@ class Host:
             clock=CLOCK,
             rng=random.Random(self.name),
             heard=lambda message: self.heard.append(message.role),
-            use=lambda: self.use,
+            usage=lambda: self.use,
         )
         self._tasks["agent"] = self.swarm.owner.spawn(agent.run(), name=f"{self.name}/agent")
 
@@ -151,7 +151,7 @@ class Swarm:
 
     async def __aenter__(self) -> Swarm:
         addr = free_addr()
-        founding = found(self._spec, addr, CLOCK)
+        founding = init_cluster(self._spec, addr, CLOCK)
         host = self.hosts["m1"] = Host(self, "m1", founding.identity)
         host.addr = addr
         await host.start_manager(founding=founding)

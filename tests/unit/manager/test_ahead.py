@@ -186,7 +186,7 @@ async def test_the_view_ahead_is_the_view_to_come(seed: int) -> None:
     seen: list[Any] = []
 
     def act(batch: Batch) -> None:
-        seen.append(picture(batch.view))
+        seen.append(overview(batch.view))
         tasks = batch.view.all(Task)
         for task in rng.sample(tasks, min(len(tasks), rng.randrange(3))):
             if rng.random() < 0.4:
@@ -205,11 +205,11 @@ async def test_the_view_ahead_is_the_view_to_come(seed: int) -> None:
     writers.proposer.agree_to(len(writers.proposer.held))
     replayed = Writers().store
     for index, data in enumerate(writers.proposer.log):
-        assert seen[index] == picture(replayed.view())
+        assert seen[index] == overview(replayed.view())
         replayed.apply(index + 1, data)
 
 
-def picture(view: View) -> list[Any]:
+def overview(view: View) -> list[Any]:
     """All that can be read of the tasks, in its order."""
     return [
         view.all(Task),

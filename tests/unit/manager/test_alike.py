@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.swarm import ContainerSpec, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
-from manager.spec.specequal import alike
+from manager.spec.specequal import specs_equal
 from tests.unit.manager import make
 
 BARE = TaskSpec(container_spec=ContainerSpec(image="busybox"))
@@ -19,14 +19,14 @@ EMPTY = replace(
 
 def test_an_empty_part_says_as_much_as_none() -> None:
     assert BARE != EMPTY
-    assert alike(BARE, EMPTY)
-    assert alike(EMPTY, BARE)
+    assert specs_equal(BARE, EMPTY)
+    assert specs_equal(EMPTY, BARE)
 
 
 def test_what_says_something_makes_other_tasks() -> None:
-    assert not alike(BARE, replace(EMPTY, placement=Placement(constraints=["node.role==manager"])))
-    assert not alike(BARE, replace(BARE, force_update=1))
-    assert not alike(BARE, replace(BARE, restart_policy=RestartPolicy(condition="none")))
+    assert not specs_equal(BARE, replace(EMPTY, placement=Placement(constraints=["node.role==manager"])))
+    assert not specs_equal(BARE, replace(BARE, force_update=1))
+    assert not specs_equal(BARE, replace(BARE, restart_policy=RestartPolicy(condition="none")))
 
 
 def test_no_task_is_replaced_for_it() -> None:

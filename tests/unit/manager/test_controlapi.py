@@ -49,7 +49,7 @@ from manager.controlapi import validate
 from manager.controlapi.control import with_reachability
 from manager.controlapi.defaults import filled
 from manager.controlapi.lookup import find_node, find_service, list_nodes, list_services, list_tasks
-from manager.controlapi.mutations import Writes
+from manager.controlapi.mutations import Mutations
 from manager.spec import updatestatus
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -85,7 +85,7 @@ GOOD_IMAGES = ("busybox", "busybox:1.2-x_Y", "library/b-b.c__d", "localhost/a", 
                "REGISTRY/app:1", "a@sha256:" + "0" * 64, "r.example.com/a:1@sha256:" + "0" * 64)  # fmt: skip
 
 
-async def api(*nodes: Node) -> tuple[Store, Writes, FakeMembers]:
+async def api(*nodes: Node) -> tuple[Store, Mutations, FakeMembers]:
     store, _ = new_store()
     members = FakeMembers()
 
@@ -103,7 +103,7 @@ async def api(*nodes: Node) -> tuple[Store, Writes, FakeMembers]:
 
     await store.update(Component.MANAGER, change)
     made = iter(range(1, 100))
-    return store, Writes(store, members, lambda root: f"{root.decode()}{next(made)}"), members
+    return store, Mutations(store, members, lambda root: f"{root.decode()}{next(made)}"), members
 
 
 BAD_SERVICES: list[tuple[ServiceSpec, str]] = [
@@ -523,7 +523,6 @@ def test_reachability_is_what_the_leader_says() -> None:
 
 
 def test_every_operation_survives_the_wire() -> None:
-    for kind in ops.OPERATIONS:
-        assert ops.BY_NAME[kind.__name__] is kind
+    assert list(ops.BY_NAME.values()) == list(ops.OPERATIONS), "each operation has a wire name of its own"
     sent = ops.UpdateService(ref="web", spec=spec(), version=3, auth="x")
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(sent), type=ops.UpdateService) == sent

@@ -9,7 +9,7 @@ from api.types.dataplane import Overlay
 from api.types.objects import Encryption, NetworkAttachment, Node, NodeDescription, SendingKey
 from api.types.swarm import Driver
 from api.wire.esp import pair_key
-from manager.dispatcher.networks import NetworkTruth
+from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
 from tests.unit.manager.test_networks import fill, network, node, task, told, wanted
 
@@ -25,13 +25,13 @@ def able(number: int, *keys: int) -> Node:
     return msgspec.structs.replace(node(f"n{number}", f"192.168.0.{number}"), description=described)
 
 
-async def swarm(*nodes: Node, driver: Driver = ENCRYPTED) -> tuple[Store, NetworkTruth]:
+async def swarm(*nodes: Node, driver: Driver = ENCRYPTED) -> tuple[Store, NetworkState]:
     """With a task on each of the first two nodes."""
     tasks = [task(f"t{number}", f"10.1.0.{number + 2}", f"n{number}") for number in (1, 2)]
     return await told(*tasks, nodes=nodes, net=network(driver_configuration=driver))
 
 
-def seen(store: Store, truth: NetworkTruth, node_id: str) -> Overlay:
+def seen(store: Store, truth: NetworkState, node_id: str) -> Overlay:
     (found,) = wanted(truth, store, node_id).networks.values()
     return found
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from api.types.objects import Service
-from api.types.secret import Config, PayloadSpec
+from api.types.secret import Config, DependencySpec
 from api.types.swarm import ConfigReference, ContainerSpec, FileTarget, ServiceSpec, TaskSpec
 from base.supervise import TaskOwner
-from manager.configrollout import Follower, stem
+from manager.configrollout import ConfigRollout, stem
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -25,7 +25,7 @@ def a_service(name: str, *configs: str) -> Service:
 
 def a_config(name: str, follow: str = "") -> Config:
     labels = {FOLLOW: follow} if follow else {}
-    return Config(id=name, spec=PayloadSpec(name=name, data=b"x", labels=labels))
+    return Config(id=name, spec=DependencySpec(name=name, data=b"x", labels=labels))
 
 
 async def put(store: Store, *items: Service | Config) -> None:
@@ -39,7 +39,7 @@ async def put(store: Store, *items: Service | Config) -> None:
 async def settle(store: Store) -> None:
     """Let a leader do all that there is to do."""
     owner = TaskOwner("follower")
-    owner.spawn(Follower(store).run(), name="run")
+    owner.spawn(ConfigRollout(store).run(), name="run")
     async with store.watch(("configs",)) as watch:
         while any(FOLLOW in each.spec.labels and not each.followed for each in store.view().all(Config)):
             await watch.next()

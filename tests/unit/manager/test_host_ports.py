@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api import errors
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire.hints import cure
+from api.wire.hints import hint
 from manager import operations as ops
 from manager.allocator.networks import wanted_networks
 from manager.allocator.ports import allocate, is_allocated
@@ -67,7 +67,7 @@ def test_a_port_on_a_labelled_address_needs_a_node_with_the_label() -> None:
     wish = replace(task(1, 8080), labels={"shoal.publish.8080": "node.labels.public"})
     (waiting,) = decide([wish], [make.node("n1")], [])
     assert waiting.reason == "no suitable node (no label with an address for the published port on 1 node)"
-    assert cure(replace(wish, status=TaskStatus(err=waiting.reason))) == (
+    assert hint(replace(wish, status=TaskStatus(err=waiting.reason))) == (
         "docker node update --label-add public=ADDRESS NODE"
     )
     labelled = make.node("n2", labels={"public": "192.0.2.1"})

@@ -21,9 +21,9 @@ from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import INGRESS
 from manager.controlapi.featurelevel import check_joiner
-from manager.controlapi.mutations import Writes
-from manager.convergence import Settling, node_settled
-from manager.dispatcher.networks import NetworkTruth
+from manager.controlapi.mutations import Mutations
+from manager.convergence import Convergence, node_settled
+from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
@@ -45,14 +45,14 @@ def published(name: str = "web") -> ServiceSpec:
     return replace(spec(name), endpoint_spec=PUBLISHED)
 
 
-async def swarm(*nodes: Node) -> tuple[Store, Writes]:
+async def swarm(*nodes: Node) -> tuple[Store, Mutations]:
     """With the ingress network that each begins with."""
     store, writes, _ = await api(*(nodes or (make.node("n1"), make.node("n2"))))
     await Allocator(store).allocate()
     return store, writes
 
 
-async def without(*nodes: Node) -> tuple[Store, Writes]:
+async def without(*nodes: Node) -> tuple[Store, Mutations]:
     """With none, as a user has left it."""
     store, writes = await swarm(*nodes)
     await writes.remove_network(ops.RemoveNetwork(ref="ingress"))
@@ -60,7 +60,7 @@ async def without(*nodes: Node) -> tuple[Store, Writes]:
     return store, writes
 
 
-def gates(store: Store) -> set[str]:
+def ingress_endpoints(store: Store) -> set[str]:
     """The networks on which nodes have places of their own."""
     return {place.network_id for node in store.view().all(Node) for place in node.attachments}
 
@@ -77,7 +77,7 @@ async def test_it_can_be_removed_while_nothing_is_published_by_the_mesh() -> Non
     await writes.remove_network(ops.RemoveNetwork(ref="ingress"))
     await Allocator(store).allocate()  # a new leader's, which knows nothing but the store
     assert store.view().all(SwarmNetwork) == []
-    assert gates(store) == set()
+    assert ingress_endpoints(store) == set()
     assert all(node_settled(store.view(), node) for node in store.view().all(Node))
 
 
@@ -127,7 +127,7 @@ async def test_another_one_takes_its_place() -> None:
     network = view.get(SwarmNetwork, made)
     assert network is not None
     assert network.vni > old.vni, "hosts may still have tasks on the old one"
-    assert gates(store) == {made}, "nodes that had a place on the old one have one on this alone"
+    assert ingress_endpoints(store) == {made}, "nodes that had a place on the old one have one on this alone"
     service = view.service_named("web")
     assert service is not None
     assert service.endpoint is not None
@@ -153,13 +153,13 @@ async def test_nodes_are_told_of_its_settings() -> None:
     made = await writes.create_network(ops.CreateNetwork(spec=OWN))
     await writes.create_service(ops.CreateService(spec=published()))
     await Allocator(store).allocate()
-    truth = NetworkTruth()
+    truth = NetworkState()
     truth.refresh(store.view(), None)
     (told,) = truth.wanted(store.view(), truth.needs(store.view(), "n1")).networks.values()
     assert (told.id, told.ingress, told.mtu) == (made, True, 1150)
     assert [(pool.subnet, pool.gateway) for pool in told.pools] == [("10.11.0.0/16", "10.11.0.2")]
     assert told.gate.startswith("10.11.0.")
-    assert [gate.node for gate in told.gates] == ["192.168.0.2"]
+    assert [gate.node for gate in told.ingress_endpoints] == ["192.168.0.2"]
 
 
 def test_a_task_shows_what_its_user_chose() -> None:
@@ -176,7 +176,7 @@ async def test_a_service_that_went_back_by_itself_waits_for_the_next_one() -> No
     model = Model()
     await model.begin(1)
     await model.settle(2)
-    writes = Writes(model.store, FakeMembers(), lambda root: "token")
+    writes = Mutations(model.store, FakeMembers(), lambda root: "token")
     await writes.remove_network(ops.RemoveNetwork(ref="ingress"))
     service = make.service()
     await model.put_service(replace(service, spec=replace(service.spec, endpoint_spec=PUBLISHED)))
@@ -189,7 +189,7 @@ async def test_a_service_that_went_back_by_itself_waits_for_the_next_one() -> No
 
 async def test_who_removes_or_makes_one_hears_of_it_when_all_nodes_have_moved() -> None:
     store, writes = await swarm()
-    handlers = Settling(store).handlers(writes.handlers())
+    handlers = Convergence(store).handlers(writes.handlers())
     for operation in (ops.RemoveNetwork(ref="ingress"), ops.CreateNetwork(spec=OWN)):
         async with asyncio.TaskGroup() as group:
             answer = group.create_task(handlers[type(operation)](operation))
@@ -199,7 +199,7 @@ async def test_who_removes_or_makes_one_hears_of_it_when_all_nodes_have_moved() 
             await Allocator(store).allocate()
             async with asyncio.timeout(1):
                 made = await answer
-        assert gates(store) == ({made} if made else set())
+        assert ingress_endpoints(store) == ({made} if made else set())
 
 
 async def test_managers_of_the_release_before_would_make_the_old_one_anew() -> None:

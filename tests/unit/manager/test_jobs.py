@@ -61,7 +61,7 @@ async def test_a_leader_lost_after_any_step_costs_no_completion_and_adds_none(in
     assert counts(model) == (0, 2, 5)
     assert [task.status.state for task in tasks(model)] == [TaskState.COMPLETE] * 5
     assert sorted(task.shown_slot for task in tasks(model)) == [0, 1, 2, 3, 4]
-    assert {task.wish for task in tasks(model)} == {"complete"}
+    assert {task.desired_label for task in tasks(model)} == {"complete"}
 
 
 async def test_what_a_lost_node_has_not_finished_runs_elsewhere() -> None:

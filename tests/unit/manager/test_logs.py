@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api import errors
-from api.types.logs import SEEN_MAX, LogEntry, LogPiece, LogPlace, LogsMessage, LogsWanted, advance
+from api.types.logs import SEEN_MAX, LogCursor, LogEntry, LogPiece, LogsMessage, LogsWanted, advance
 from api.types.objects import NodeDescription, NodeState, Task
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 from worker.exec.logs import LONG_BYTES, Pieces, Unseen
@@ -24,7 +24,7 @@ def entries(*times: int) -> list[LogEntry]:
 
 
 def test_a_place_is_between_two_lines_of_one_time() -> None:
-    seen: dict[str, LogPlace] = {}
+    seen: dict[str, LogCursor] = {}
     lines = entries(1, 1, 1, 2, 2, 2, 2, 3)
     for at in range(1, len(lines) + 1):
         advance(seen, [LogPiece(task_id="t", lines=[lines[at - 1]])])
@@ -32,7 +32,7 @@ def test_a_place_is_between_two_lines_of_one_time() -> None:
         again = [line for line in lines if line.time_ns >= place.time_ns]
         assert Unseen(place).of(again) == lines[at:]
     advance(seen, [LogPiece(task_id="new", from_ns=7), LogPiece(task_id="t", from_ns=7)])
-    assert (seen["new"], seen["t"].time_ns) == (LogPlace(time_ns=7), 3)
+    assert (seen["new"], seen["t"].time_ns) == (LogCursor(time_ns=7), 3)
     advance(seen, [LogPiece(task_id=str(number), lines=entries(1)) for number in range(SEEN_MAX)])
     assert len(seen) == SEEN_MAX
     assert "t" not in seen

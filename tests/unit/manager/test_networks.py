@@ -41,9 +41,9 @@ from api.types.swarm import (
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import Addresses, Exhausted, allocate_network, attach, with_virtual_ips
 from manager.controlapi import networks as control
-from manager.dispatcher.assignmentset import Orders
+from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.draining import HOLD_S, LINGER_S, SETTLE_S, Draining
-from manager.dispatcher.networks import NetworkTruth, NodeNetworks, network_difference
+from manager.dispatcher.networks import NetworkState, NodeNetworks, network_difference
 from manager.labels.validate import check_labels
 from manager.spec.driveroptions import inner_mtu
 from manager.store.memory import Change
@@ -314,17 +314,17 @@ async def test_both_places_of_a_service_s_networks_mean_the_same() -> None:
 
 async def told(
     *tasks: Task, nodes: tuple[Node, ...] = (), net: SwarmNetwork | None = None
-) -> tuple[Store, NetworkTruth]:
+) -> tuple[Store, NetworkState]:
     store, _ = new_store()
     await fill(store, net or network(), service(), *(nodes or (node("n1", "192.168.0.1"), node("n2", "192.168.0.2"))))
     for each in tasks:  # the store lets tasks in only as new ones
         store._memory.rows["tasks"].put(each)
-    truth = NetworkTruth()
+    truth = NetworkState()
     truth.refresh(store.view(), None)
     return store, truth
 
 
-def wanted(truth: NetworkTruth, store: Store, node_id: str) -> NodeNetworks:
+def wanted(truth: NetworkState, store: Store, node_id: str) -> NodeNetworks:
     return truth.wanted(store.view(), truth.needs(store.view(), node_id))
 
 
@@ -396,7 +396,7 @@ async def test_a_label_moves_tcp_ports_to_the_relay_and_back() -> None:
 
     store, _ = new_store()
     await fill(store, network(ingress=True), node("n1", "192.168.0.1"))
-    truth = NetworkTruth()
+    truth = NetworkState()
     found = []
     for labels in ({}, {"shoal.mesh": "proxy"}, {"shoal.mesh": "local"}):
         current = store.view().get(Service, "svc")
@@ -419,7 +419,7 @@ async def test_a_port_on_chosen_addresses_is_kept_from_nodes_that_would_publish_
     front = msgspec.structs.replace(front, spec=NodeSpec(labels={"front": "eth1", "other": "x"}))
     store, _ = new_store()
     await fill(store, network(ingress=True), front, six, made)
-    truth = NetworkTruth()
+    truth = NetworkState()
     truth.refresh(store.view(), None)
     (entry,) = wanted(truth, store, "n1").services.values()
     assert (entry.ports, entry.proxied) == ([], [])
@@ -516,7 +516,7 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     over = task("u", "10.1.0.4", state=TaskState.FAILED, desired_state=TaskState.SHUTDOWN)
     store, truth = await told(ending, over)
     draining = Draining(100.0)
-    orders = Orders("n1", truth, draining)
+    orders = AssignmentSet("n1", truth, draining)
     first = orders.complete(store.view(), 100.0)
     assert {each.id: each.desired_state for each in first.update_tasks} == {
         "t": TaskState.RUNNING, "u": TaskState.SHUTDOWN,

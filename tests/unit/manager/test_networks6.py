@@ -14,7 +14,7 @@ from api.types.dispatch import AttachRequest
 from api.types.objects import ManagerStatus, NetworkAttachment, SwarmNetwork, TaskState
 from api.types.swarm import Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from manager.allocator.networks import Addresses, allocate_network, attach
-from manager.attachments import Guests
+from manager.attachments import Attachments
 from manager.controlapi import networks as control
 from manager.controlapi.featurelevel import check_joiner
 from manager.scheduler.decide import decide
@@ -103,7 +103,7 @@ async def test_nodes_are_told_of_both_addresses_of_tasks_and_guests() -> None:
     store, truth = await told(msgspec.structs.replace(task("t", "10.1.0.3"), networks=both), net=net)
     request = AttachRequest(network="net", container_id="c", name="c")
     peer = Peer(node_id="n2", role="swarm-worker", cluster_id="c", address="ipv4:192.168.0.2:1")
-    assert (await Guests(store, "m1").attach(request, peer)).address == "10.1.0.4"
+    assert (await Attachments(store, "m1").attach(request, peer)).address == "10.1.0.4"
     truth.refresh(store.view(), None)
     here = wanted(truth, store, "n1")
     assert here.networks["net"].pool6 is not None

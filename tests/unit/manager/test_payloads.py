@@ -14,7 +14,7 @@ from api import errors
 from api.server.routers.secret import view
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import ManagerStatus, TaskState
-from api.types.secret import Kind, Payload, PayloadSpec, SecretBody
+from api.types.secret import Dependency, DependencySpec, Kind, SecretBody
 from api.types.swarm import (
     ConfigReference,
     ContainerSpec,
@@ -27,7 +27,7 @@ from api.types.swarm import (
 )
 from manager import operations as ops
 from manager.controlapi.featurelevel import check_joiner
-from manager.controlapi.secrets import DATA_BYTES, PayloadWrites, find, select
+from manager.controlapi.secrets import DATA_BYTES, DependencyMutations, find, select
 from manager.dispatcher.chunks import parts
 from manager.dispatcher.secrets import difference, needed
 from manager.store.memory import Memory, Snapshot
@@ -42,12 +42,12 @@ from worker.agent.session import joined
 DATA = b"SHOAL-SECRET-hunter2"
 
 
-def kept(name: str = "key", data: bytes = DATA, **more: Any) -> PayloadSpec:
-    return PayloadSpec(name=name, data=data, **more)
+def kept(name: str = "key", data: bytes = DATA, **more: Any) -> DependencySpec:
+    return DependencySpec(name=name, data=data, **more)
 
 
-async def create(store: Store, kind: Kind = "secret", spec: PayloadSpec | None = None) -> str:
-    return await PayloadWrites(store).create(ops.CreatePayload(kind=kind, spec=spec or kept()))
+async def create(store: Store, kind: Kind = "secret", spec: DependencySpec | None = None) -> str:
+    return await DependencyMutations(store).create(ops.CreateDependency(kind=kind, spec=spec or kept()))
 
 
 def using(*files: str, secret_id: str, name: str = "key", **target: Any) -> ServiceSpec:
@@ -74,7 +74,7 @@ def using(*files: str, secret_id: str, name: str = "key", **target: Any) -> Serv
         ("config", kept(labels={"x": "y" * 100_000}), "Labels: at most 100000 bytes"),
     ],
 )
-async def test_what_can_not_be_kept(kind: Kind, spec: PayloadSpec, words: str) -> None:
+async def test_what_can_not_be_kept(kind: Kind, spec: DependencySpec, words: str) -> None:
     store, _ = new_store()
     with pytest.raises(errors.InvalidArgument) as caught:
         await create(store, kind, spec)
@@ -86,7 +86,7 @@ async def test_the_largest_fit_into_the_log() -> None:
     store, _ = new_store()
     for kind, size in DATA_BYTES.items():
         await create(store, kind, kept(data=b"x" * (size - 1), labels={"l": "y" * 99_000}))
-    assert [len(store.view().payloads(kind)) for kind in DATA_BYTES] == [1, 1]
+    assert [len(store.view().dependencies(kind)) for kind in DATA_BYTES] == [1, 1]
 
 
 async def test_a_name_is_taken_once_by_each_kind_and_in_any_case() -> None:
@@ -100,10 +100,10 @@ async def test_a_name_is_taken_once_by_each_kind_and_in_any_case() -> None:
 async def test_only_labels_change() -> None:
     store, _ = new_store()
     made = await create(store, "secret", kept(templating=Driver(name="golang")))
-    writes = PayloadWrites(store)
+    writes = DependencyMutations(store)
 
-    async def update(spec: PayloadSpec, version: int = 1) -> None:
-        await writes.update(ops.UpdatePayload(kind="secret", ref="key", spec=spec, version=version))
+    async def update(spec: DependencySpec, version: int = 1) -> None:
+        await writes.update(ops.UpdateDependency(kind="secret", ref="key", spec=spec, version=version))
 
     for spec in (kept("other"), kept(data=b"other")):
         with pytest.raises(errors.InvalidArgument, match="only updates to Labels are allowed"):
@@ -140,8 +140,8 @@ async def test_data_is_in_no_representation_and_a_secrets_in_no_answer() -> None
     store, _ = new_store()
     secret, config = [find(store.view(), kind, await create(store, kind)) for kind in DATA_BYTES]
     body = msgspec.json.decode(msgspec.json.encode({"Name": "key", "Data": DATA}), type=SecretBody)
-    operation = ops.CreatePayload(kind="secret", spec=body)
-    message = AssignmentsMessage(complete=True, sequence=0, index=1, update_payloads=[secret])
+    operation = ops.CreateDependency(kind="secret", spec=body)
+    message = AssignmentsMessage(complete=True, sequence=0, index=1, update_dependencies=[secret])
     shown = msgspec.json.encode(view(secret)).decode()
     for text in (*map(repr, (secret, config, body, operation, message)), shown):
         assert "hunter2" not in text
@@ -156,18 +156,18 @@ async def test_data_is_in_no_representation_and_a_secrets_in_no_answer() -> None
 async def test_what_a_service_uses_stays() -> None:
     store, writes, _ = await api()
     made = await create(store)
-    remove = ops.RemovePayload(kind="secret", ref="key")
+    remove = ops.RemoveDependency(kind="secret", ref="key")
     for name in ("web", "db"):
         spec = msgspec.structs.replace(using("a", secret_id=made), name=name)
         await writes.create_service(ops.CreateService(spec=spec))
     with pytest.raises(errors.InvalidArgument, match="secret 'key' is in use by the following services: web, db"):
-        await PayloadWrites(store).remove(remove)
+        await DependencyMutations(store).remove(remove)
     await writes.remove_service(ops.RemoveService(ref="db"))
     with pytest.raises(errors.InvalidArgument, match="in use by the following service: web"):
-        await PayloadWrites(store).remove(remove)
+        await DependencyMutations(store).remove(remove)
     await writes.remove_service(ops.RemoveService(ref="web"))
-    await PayloadWrites(store).remove(remove)
-    assert store.view().payloads("secret") == []
+    await DependencyMutations(store).remove(remove)
+    assert store.view().dependencies("secret") == []
 
 
 async def test_references_that_can_not_be() -> None:
@@ -209,7 +209,7 @@ async def test_managers_of_the_release_before_are_kept_from_them() -> None:
     leader = Leader()
     control = make.control_of(store, leader)
     with pytest.raises(errors.NotSupported, match="secrets: manager host-m2 runs a release without it"):
-        await control.create_payload("secret", kept())
+        await control.create_dependency("secret", kept())
     assert "secrets" not in msgspec.msgpack.decode(store.snapshot(), type=Snapshot).tables, "which they can't read"
     check_joiner(store.view(), 0)
     await create(store)
@@ -244,7 +244,7 @@ async def test_a_node_has_them_while_a_task_there_needs_them() -> None:
     service = make.service(task=using("a", secret_id=made).task_template)
     task = make.task(service, state=TaskState.ASSIGNED)
     now = needed([task, make.task(make.service())], store.view())
-    assert difference([], now) == ([Payload(id=made, spec=kept())], [])
+    assert difference([], now) == ([Dependency(id=made, spec=kept())], [])
     assert difference([made], now) == ([], [])
     for over in (
         msgspec.structs.replace(task, desired_state=TaskState.SHUTDOWN),
@@ -256,10 +256,15 @@ async def test_a_node_has_them_while_a_task_there_needs_them() -> None:
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(0, 3000), max_size=12))
 def test_parts_bring_each_once(sizes: list[int]) -> None:
-    payloads = [Payload(id=str(number), spec=kept(data=b"x" * size)) for number, size in enumerate(sizes)]
+    dependencies = [Dependency(id=str(number), spec=kept(data=b"x" * size)) for number, size in enumerate(sizes)]
     tasks = [make.task(make.service(), slot) for slot in range(1, 4)]
     whole = AssignmentsMessage(
-        complete=False, sequence=3, index=7, update_tasks=tasks, update_payloads=payloads, remove_payloads=["gone"]
+        complete=False,
+        sequence=3,
+        index=7,
+        update_tasks=tasks,
+        update_dependencies=dependencies,
+        remove_dependencies=["gone"],
     )
     cut = list(parts(whole, 2000))
     assert joined(cut) == whole

@@ -13,23 +13,23 @@ import pytest
 
 from api.errors import Unavailable
 from api.types.objects import Certificate, Node, Task, TaskState, UpdateStatus
-from api.types.overview import PictureMessage, TaskMark, Trouble, UseMark
+from api.types.overview import OverviewMessage, Problem, TaskSummary, UsageSummary
 from api.types.swarm import Placement
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 from base.supervise import cancel_and_wait
 from ca.certificates import create_root
-from manager.events import tell_reachability
+from manager.events import emit_reachability
 from manager.orchestrator.progress import Progress, progress
 from manager.overview import watch
 from manager.overview.summaries import changed, updating
-from manager.overview.watch import Pictures
+from manager.overview.watch import OverviewWatch
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.unit.manager.make import Clock, node, service, task, template
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
-MESSAGE = msgspec.json.Decoder(PictureMessage)
+MESSAGE = msgspec.json.Decoder(OverviewMessage)
 
 
 class Reader:
@@ -39,28 +39,28 @@ class Reader:
         self.host = host
         self.leader = ""
         self.silent: list[str] = []
-        self.uses: dict[str, UseMark] = {}
-        self.troubles: list[Trouble] = []
+        self.usages: dict[str, UsageSummary] = {}
+        self.problems: list[Problem] = []
         self.whole = False
         self.begun = 0
         self.known: dict[str, Any] = {}
-        self.ended: list[TaskMark] = []
+        self.ended: list[TaskSummary] = []
 
     async def run(self) -> None:
-        async with aclosing(self.host.control().picture()) as messages:
+        async with aclosing(self.host.control().overview()) as messages:
             async for line in messages:
                 self.take(MESSAGE.decode(line))
 
-    def take(self, message: PictureMessage) -> None:
+    def take(self, message: OverviewMessage) -> None:
         if message.begins:
             self.known, self.whole, self.begun = {}, False, self.begun + 1
         if message.leader is not msgspec.UNSET:
             self.leader = message.leader
         if message.silent is not msgspec.UNSET:
             self.silent = message.silent
-        if message.troubles is not msgspec.UNSET:
-            self.troubles = message.troubles
-        self.uses |= {mark.node_id: mark for mark in message.uses}
+        if message.problems is not msgspec.UNSET:
+            self.problems = message.problems
+        self.usages |= {mark.node_id: mark for mark in message.usages}
         for item in (*message.nodes, *message.services, *message.tasks):
             self.known[item.id] = item
         for item_id in (*message.gone, *(each.id for each in message.ended)):
@@ -70,7 +70,7 @@ class Reader:
 
     def running(self) -> dict[str, str]:
         """Node by task."""
-        tasks = [each for each in self.known.values() if isinstance(each, TaskMark)]
+        tasks = [each for each in self.known.values() if isinstance(each, TaskSummary)]
         return {each.id: each.node_id for each in tasks if each.state == "running" and each.desired == "running"}
 
 
@@ -107,20 +107,20 @@ async def test_each_manager_shows_what_the_leader_sees(tmp_path: Path) -> None:
         worker = await swarm.add_worker("w1")
         reader, lost = Reader(second), third.identity.node_id
         reading = group.create_task(reader.run())
-        worker.use = NodeUse(cpu=250, memory_bytes=2**29, disk_bytes=1, disk_size=2)
+        worker.use = NodeUsage(cpu=250, memory_bytes=2**29, disk_bytes=1, disk_size=2)
         node_id = worker.identity.node_id
-        await swarm.until(lambda: reader.uses.get(node_id) == UseMark(node_id, 250, 2**29, 1, 2))
+        await swarm.until(lambda: reader.usages.get(node_id) == UsageSummary(node_id, 250, 2**29, 1, 2))
         assert reader.silent == []
         assert not hasattr(swarm.control_store().view().get(Node, node_id), "use")  # nothing for the log
 
         assert second.manager is not None
-        silences = second.manager.lookout.watch()
+        silences = second.manager.node_health.watch()
         told: list[tuple[str, ...]] = []
 
         def tell(kind: str, action: str, node: str, attributes: Mapping[str, str]) -> None:
             told.append((kind, action, node, attributes["reachability.old"], attributes["reachability.new"]))
 
-        telling = group.create_task(tell_reachability(silences, second.manager.store, tell))
+        reporting = group.create_task(emit_reachability(silences, second.manager.store, tell))
         await third.stop_manager()
         await swarm.until(lambda: reader.silent == [lost])
         await third.start_manager()
@@ -128,7 +128,7 @@ async def test_each_manager_shows_what_the_leader_sees(tmp_path: Path) -> None:
         changes = [("reachable", "unreachable"), ("unreachable", "reachable")]
         await swarm.until(lambda: told == [("node", "update", lost, *change) for change in changes])
         reading.cancel()
-        telling.cancel()
+        reporting.cancel()
 
 
 async def test_what_waits_says_why(tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ async def test_what_waits_says_why(tmp_path: Path) -> None:
         reading = group.create_task(reader.run())
 
         def reasons() -> list[str]:
-            return [each.reason for each in reader.known.values() if isinstance(each, TaskMark)]
+            return [each.reason for each in reader.known.values() if isinstance(each, TaskSummary)]
 
         await swarm.until(lambda: any("no suitable node" in each for each in reasons()))
         reading.cancel()
@@ -155,7 +155,7 @@ async def test_page_doctor_and_metrics_hear_the_same_of_a_certificate(tmp_path: 
         reader = Reader(swarm.first)
         reading = group.create_task(reader.run())
         await swarm.until(lambda: reader.whole)
-        assert (reader.troubles, manager.troubles(), await swarm.first.control().troubles()) == ([], [], [])
+        assert (reader.problems, manager.problems(), await swarm.first.control().problems()) == ([], [], [])
 
         def grow_old(batch: Batch) -> None:
             found = batch.view.get(Node, worker.identity.node_id)
@@ -164,23 +164,23 @@ async def test_page_doctor_and_metrics_hear_the_same_of_a_certificate(tmp_path: 
             batch.put(msgspec.structs.replace(found, certificate=old))
 
         await manager.store.update(Component.MANAGER, grow_old)
-        await swarm.until(lambda: reader.troubles)
-        assert reader.troubles == manager.troubles() == await swarm.first.control().troubles()
-        assert [each.what for each in reader.troubles] == ["The certificate of w1 has ended, and was not renewed"]
+        await swarm.until(lambda: reader.problems)
+        assert reader.problems == manager.problems() == await swarm.first.control().problems()
+        assert [each.what for each in reader.problems] == ["The certificate of w1 has ended, and was not renewed"]
         reading.cancel()
 
 
 async def test_a_stream_ends_with_its_manager(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         assert swarm.first.manager is not None
-        pictures = Pictures(swarm.control_store(), lambda: 0, swarm.first.manager.lookout)
-        running = asyncio.get_running_loop().create_task(pictures.run())
-        async with aclosing(pictures.read()) as messages:
+        overview_watch = OverviewWatch(swarm.control_store(), lambda: 0, swarm.first.manager.node_health)
+        running = asyncio.get_running_loop().create_task(overview_watch.run())
+        async with aclosing(overview_watch.read()) as messages:
             assert MESSAGE.decode(await anext(messages)).begins
             await cancel_and_wait(running)
             assert [MESSAGE.decode(each).begins for each in [line async for line in messages]] in ([], [False])
         with pytest.raises(Unavailable):
-            await anext(pictures.read())
+            await anext(overview_watch.read())
 
 
 async def test_a_reader_who_falls_behind_begins_anew(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -221,7 +221,7 @@ def test_an_update_tells_how_far_it_is() -> None:
     def tasks(*versions: int) -> list[Task]:
         return [task(web, slot, version=version) for slot, version in enumerate(versions, 1)]
 
-    assert updating(store.view(), ["gone"]) == PictureMessage()
+    assert updating(store.view(), ["gone"]) == OverviewMessage()
     assert progress(service(2), tasks(1, 2)) is None
     other = service(2, task=template("busybox:2"), version=2, update_status=web.update_status)
     old = [msgspec.structs.replace(each, spec=template("busybox:1")) for each in tasks(1, 1)]

@@ -28,7 +28,7 @@ from manager.cluster.bootstrap import own_identity
 from manager.cluster.raftconfig import DEFAULT, raft_settings
 from manager.cluster.raftkeys import FILE, ROTATE_AGE_NS, RaftKeys
 from manager.manager import raft_keys
-from manager.recovery import fault_of_log, found_anew, lay_log_aside
+from manager.recovery import fault_of_log, force_new_cluster, lay_log_aside
 from raft.core.membership import decode
 from raft.core.messages import EntryKind, Message
 from raft.node import RaftNode
@@ -44,7 +44,7 @@ async def test_the_last_manager_of_three_begins_anew_with_everything_and_takes_n
         await swarm.until_running("web", 2)
         for host in (second, third, first):
             await host.kill()
-        found_anew(first.directory, first.addr, CLOCK)
+        force_new_cluster(first.directory, first.addr, CLOCK)
         await first.start_manager()
         first.start_agent()
         nodes = await first.control().list_nodes({})

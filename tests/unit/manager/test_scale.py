@@ -12,7 +12,7 @@ from hypothesis import strategies as some
 from api.types.objects import Task, TaskState, TaskStatus
 from manager.dispatcher.dispatcher import concerned
 from manager.dispatcher.draining import Progress
-from manager.dispatcher.wakeups import Signal, Signals
+from manager.dispatcher.wakeups import Wakeup, Wakeups
 from manager.orchestrator.loop import task_matters
 from manager.orchestrator.plan import plan_service
 from manager.store.memory import Change
@@ -28,7 +28,7 @@ def moved(old: Task | None, new: Task | None) -> Change:
 
 
 async def test_a_change_wakes_the_streams_of_its_nodes_alone() -> None:
-    signals = Signals()
+    signals = Wakeups()
     with signals.open("a") as a, signals.open("a") as another, signals.open("b") as b:
         signals.wake(["a", "gone"])
         assert (a.due, another.due, b.due) == (True, True, False)
@@ -57,7 +57,7 @@ def test_a_task_concerns_its_node_before_and_after_and_a_node_itself() -> None:
 
 
 def test_a_stream_with_nothing_to_hear_has_heard_everything() -> None:
-    signal = Signal()
+    signal = Wakeup()
     progress = Progress(signal, looked=3)
     assert progress.has(9)
     progress.sent = 5

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec
-from api.types.usage import TaskUse
+from api.types.usage import TaskUsage
 from base.clock import NS
 from manager.autoscaler import decide as autoscaling
-from manager.autoscaler.decide import Look, check_scale, counted, look, next_step, scale
+from manager.autoscaler.decide import Sample, check_scale, counted, look, next_step, scale
 from manager.controlapi import validate
 from manager.events import attributes_of
 from manager.spec import updatestatus
@@ -75,22 +75,22 @@ def count(spec: ServiceSpec) -> int | None:
     return spec.mode.replicated.replicas
 
 
-def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WISH) -> Look:
+def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WISH) -> Sample:
     """A look at tasks that keep so much of a processor busy."""
     tasks = [make.task(service, slot, updated=started) for slot in range(1, len(busy) + 1)]
-    uses = {task.id: TaskUse(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
+    usages = {task.id: TaskUsage(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
     found = scale({autoscaling.SCALE: wish})
     assert found is not None
-    return look(service, found, tasks, uses, 10_000 * NS, 0)
+    return look(service, found, tasks, usages, 10_000 * NS, 0)
 
 
 def test_a_look_tells_how_many_tasks_the_load_needs() -> None:
-    assert seen(scaled(2), 0.9, 0.9) == Look(0, 3, 3, "cpu at 90%, 60% wanted")
+    assert seen(scaled(2), 0.9, 0.9) == Sample(0, 3, 3, "cpu at 90%, 60% wanted")
     assert seen(scaled(2), 0.65, 0.65).least == 2, "a little more than wanted is no reason"
     assert seen(scaled(4), 0.1, 0.1, 0.1, 0.1).most == 1
     half = make.template()
     half = replace(half, resources=ResourceRequirements(limits=Resources(nano_cpus=NS // 2)))
-    assert seen(scaled(2, task=half), 0.45, 0.45) == Look(0, 3, 3, "cpu at 90%, 60% wanted")
+    assert seen(scaled(2, task=half), 0.45, 0.45) == Sample(0, 3, 3, "cpu at 90%, 60% wanted")
 
 
 def test_tasks_without_figures_are_no_reason_for_any_change() -> None:
@@ -110,15 +110,15 @@ def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset())
     """`load`: processors' worth of work at each look. `lost_at`: looks at which another leader begins."""
     wish = scale({autoscaling.SCALE: WISH})
     assert wish is not None
-    now, looks, counts = first, list[Look](), list[tuple[float, int]]()
+    now, looks, counts = first, list[Sample](), list[tuple[float, int]]()
     for turn, work in enumerate(load):
         at = turn * 5.0
         if turn in lost_at:
             looks = []
         service = scaled(now)
         tasks = [make.task(service, slot, updated=0) for slot in range(1, now + 1)]
-        uses = {task.id: TaskUse(nano_cpus=int(NS * min(1.0, work / now))) for task in tasks}
-        looks.append(look(service, wish, tasks, uses, 10_000 * NS, at))
+        usages = {task.id: TaskUsage(nano_cpus=int(NS * min(1.0, work / now))) for task in tasks}
+        looks.append(look(service, wish, tasks, usages, 10_000 * NS, at))
         if (step := next_step(wish, now, looks)) is not None:
             now, looks = step[0], []
             counts.append((at, now))

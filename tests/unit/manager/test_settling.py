@@ -14,8 +14,8 @@ from api.types.swarm import EndpointSpec, NetworkSpec, PortConfig, ServiceSpec
 from manager import convergence
 from manager import operations as ops
 from manager.allocator.loop import Allocator
-from manager.controlapi.mutations import Writes
-from manager.convergence import Settling, service_settled
+from manager.controlapi.mutations import Mutations
+from manager.convergence import Convergence, service_settled
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.unit.manager import make
@@ -24,7 +24,7 @@ from tests.unit.manager.test_store import new_store
 
 
 def handlers(store: Store) -> ops.Handlers:
-    return Settling(store).handlers(Writes(store, FakeMembers(), lambda root: "token").handlers())
+    return Convergence(store).handlers(Mutations(store, FakeMembers(), lambda root: "token").handlers())
 
 
 async def answered(operation: ops.Operation, store: Store, loop_acts: Callable[[], Any]) -> Any:

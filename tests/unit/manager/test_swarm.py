@@ -13,7 +13,7 @@ from api.types.objects import NodeState, TaskState
 from api.types.swarm import CAConfig, NodeSpec, RestartPolicy
 from base.clock import NS
 from ca.client import renew
-from manager.cluster.bootstrap import found
+from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 
@@ -133,7 +133,7 @@ async def test_a_failing_task_is_restarted(tmp_path: Path) -> None:
 async def test_a_taken_port_is_said_and_leaves_nothing_running(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         taken = swarm.first.addr
-        founding = found(swarm._spec, taken, CLOCK)
+        founding = init_cluster(swarm._spec, taken, CLOCK)
         manager = Manager(ManagerConfig(tmp_path / "x", taken, taken), founding.identity, CLOCK, founding=founding)
         (tmp_path / "x").mkdir()
         with pytest.raises(errors.Unavailable, match="can't listen on"):
@@ -176,10 +176,10 @@ async def test_a_manager_leaves_and_the_others_agree(tmp_path: Path) -> None:
 def test_a_new_swarm_may_have_a_number_for_its_root(tmp_path: Path) -> None:
     """Clients that send every field of the API name one."""
     asked = replace(Swarm(tmp_path)._spec, ca_config=CAConfig(force_rotate=3))
-    assert found(asked, free_addr(), CLOCK).cluster.spec.ca_config.force_rotate == 3
+    assert init_cluster(asked, free_addr(), CLOCK).cluster.spec.ca_config.force_rotate == 3
 
 
 def test_founding_with_a_bad_spec_writes_nothing(tmp_path: Path) -> None:
     with pytest.raises(errors.InvalidArgument):
-        found(replace(Swarm(tmp_path)._spec, name="other"), free_addr(), CLOCK)
+        init_cluster(replace(Swarm(tmp_path)._spec, name="other"), free_addr(), CLOCK)
     assert list(tmp_path.iterdir()) == []

@@ -29,7 +29,7 @@ from api.types.swarm import (
     ServiceSpec,
     TaskSpec,
 )
-from manager.events import action_of, attributes_of, is_news, missed, tell_changes, tell_leaders
+from manager.events import action_of, attributes_of, emit_changes, emit_leader_changes, is_news, missed
 from manager.store.memory import Change
 from manager.store.store import Batch
 from manager.store.transitions import Component
@@ -108,14 +108,14 @@ async def test_what_a_manager_hears_of_by_a_snapshot_is_told_too() -> None:
     behind.restore(ahead.view().index, ahead.snapshot())
     told: asyncio.Queue[Told] = asyncio.Queue()
     async with asyncio.TaskGroup() as group:
-        telling = group.create_task(tell_changes(behind, lambda *event: told.put_nowait(event)))
+        reporting = group.create_task(emit_changes(behind, lambda *event: told.put_nowait(event)))
         await asyncio.sleep(0)
         known = ahead.view().all(Service)[0]
         await ahead.update(Component.CONTROL_API, lambda batch: batch.put(replace(service(3), meta=known.meta)))
         await ahead.update(Component.CONTROL_API, lambda batch: batch.delete(ahead.view().all(Node)[0]))
         behind.restore(ahead.view().index, ahead.snapshot())
         found = [await asyncio.wait_for(told.get(), 5) for _ in range(2)]
-        telling.cancel()
+        reporting.cancel()
     assert found == [
         ("node", "remove", "n", {"name": "m1"}),
         ("service", "update", "s", {"name": "web", "replicas.old": "1", "replicas.new": "3"}),
@@ -141,7 +141,7 @@ async def test_another_leader_is_an_update_of_both_nodes() -> None:
 
     await store.update(Component.CONTROL_API, begin)
     told: list[Told] = []
-    await tell_leaders(leaderships(), store, lambda *event: told.append(event))
+    await emit_leader_changes(leaderships(), store, lambda *event: told.append(event))
     assert told == [
         ("node", "update", "n1", {"name": "m1", "leader.old": "true", "leader.new": "false"}),
         ("node", "update", "n2", {"name": "m1", "leader.old": "false", "leader.new": "true"}),

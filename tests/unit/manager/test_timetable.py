@@ -15,7 +15,7 @@ from api.types.objects import Meta, Service, Task, TaskState
 from api.types.swarm import ReplicatedJob, ReplicatedService, RestartPolicy, ServiceMode, ServiceSpec
 from base.clock import NS
 from manager.controlapi.validate import service_spec as validated
-from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, Timetable, is_due, timetable
+from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, CronSchedule, cron_schedule, is_due
 from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
@@ -60,7 +60,7 @@ def test_a_service_whose_runs_never_end_has_no_timetable() -> None:
 
 def test_times_are_those_of_the_zone_also_when_clocks_change() -> None:
     berlin = ZoneInfo("Europe/Berlin")
-    table = timetable({SCHEDULE: "30 2 * * *", ZONE: "Europe/Berlin"})
+    table = cron_schedule({SCHEDULE: "30 2 * * *", ZONE: "Europe/Berlin"})
     assert table is not None
     assert table.next(at("2026-07-01T00:00")) == at("2026-07-01T02:30", berlin)
     night = at("2026-03-29T00:00", berlin)  # 2:30 does not exist
@@ -71,11 +71,11 @@ def test_times_are_those_of_the_zone_also_when_clocks_change() -> None:
 
 def test_labels_of_swarm_cronjob_are_understood() -> None:
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "*/5 * * * *"}
-    late = Timetable("*/5 * * * *", overlap="replace", delay=10 * NS)
-    assert timetable(labels) == late
+    late = CronSchedule("*/5 * * * *", overlap="replace", delay=10 * NS)
+    assert cron_schedule(labels) == late
     more = {"swarm.cronjob.skip-running": "true", "swarm.cronjob.replicas": "3"}
-    assert timetable(labels | more) == Timetable("*/5 * * * *", overlap="skip", replicas=3, delay=10 * NS)
-    assert timetable(labels | {"swarm.cronjob.enable": "false"}) is None
+    assert cron_schedule(labels | more) == CronSchedule("*/5 * * * *", overlap="skip", replicas=3, delay=10 * NS)
+    assert cron_schedule(labels | {"swarm.cronjob.enable": "false"}) is None
 
 
 DUE = at("2026-12-20T03:00")
@@ -102,20 +102,20 @@ def task(created: int, ended: int | None = None) -> Task:
     ],
 )
 def test_a_run_that_meets_the_last_one(overlap: str, tasks: list[Task], due: bool) -> None:
-    assert is_due(Timetable("0 3 * * *", overlap=overlap), make.service(), tasks, DUE + 10 * NS) is due
+    assert is_due(CronSchedule("0 3 * * *", overlap=overlap), make.service(), tasks, DUE + 10 * NS) is due
 
 
 def test_a_missed_run_comes_once_and_late_or_never() -> None:
     meta = msgspec.structs.replace(make.service().meta, updated_at=DUE - 3 * 24 * 3600 * NS)
     service, later = make.service(meta=meta), DUE + 3600 * NS
-    assert is_due(Timetable("0 3 * * *"), service, [], later)
-    assert not is_due(Timetable("0 3 * * *", missed="skip"), service, [], later)
+    assert is_due(CronSchedule("0 3 * * *"), service, [], later)
+    assert not is_due(CronSchedule("0 3 * * *", missed="skip"), service, [], later)
     done = msgspec.structs.replace(service, meta=msgspec.structs.replace(meta, updated_at=later))
-    assert not is_due(Timetable("0 3 * * *"), done, [], later + 3600 * NS)
+    assert not is_due(CronSchedule("0 3 * * *"), done, [], later + 3600 * NS)
 
 
 def test_a_run_that_swarm_cronjob_has_begun_is_not_begun_again() -> None:
-    late = Timetable("0 3 * * *", delay=10 * NS)
+    late = CronSchedule("0 3 * * *", delay=10 * NS)
     service = make.service(meta=Meta(updated_at=DUE - 3600 * NS))
     assert not is_due(late, service, [], DUE + 9 * NS)
     assert (is_due(late, service, [], DUE + 10 * NS), late.wake_at(DUE + NS)) == (True, DUE + 10 * NS)

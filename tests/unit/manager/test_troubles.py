@@ -9,13 +9,13 @@ import pytest
 from cryptography import x509
 
 from api.types.objects import Certificate, Node, NodeState, Service, Task, TaskState, UpdateStatus
-from api.types.overview import Trouble
+from api.types.overview import Problem
 from api.types.swarm import UpdateConfig
-from api.types.usage import NodeUse
+from api.types.usage import NodeUsage
 from base.clock import NS
 from ca.certificates import create_root
-from manager.overview.nodehealth import Falls
-from manager.overview.problems import Sight, is_sound, judge, of_service, with_reason
+from manager.overview.nodehealth import DownHistory
+from manager.overview.problems import Observations, is_sound, judge, of_service, with_reason
 from manager.store.memory import Memory
 from manager.store.view import View
 from tests.unit.manager import make
@@ -125,7 +125,7 @@ def test_a_task_that_no_node_takes_is_told_at_once_with_its_cure() -> None:
     task = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S), err=reason)
     (found,) = of_service(view(web, task), web, NOW)
     assert (found.about, found.what, found.why) == ("tasks", "web lacks 1 task", reason)
-    assert "docker node update --label-add zone=a NODE" in found.cure
+    assert "docker node update --label-add zone=a NODE" in found.hint
 
 
 def test_a_paused_update_says_how_far_it_came() -> None:
@@ -138,8 +138,8 @@ def test_a_paused_update_says_how_far_it_came() -> None:
     assert said(*tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating"))) == []
 
 
-def nodes(*items: Node, **sight: Any) -> list[Trouble]:
-    return judge(view(*items), [], Sight("n1", **sight), NOW)
+def nodes(*items: Node, **observations: Any) -> list[Problem]:
+    return judge(view(*items), [], Observations("n1", **observations), NOW)
 
 
 def test_nodes_tell_what_is_wrong_with_them() -> None:
@@ -149,20 +149,20 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
     assert (found.id, found.what, found.why) == ("n2", "Node host-n2 is down", "heartbeat failure")
     (found,) = nodes(well, silent=["n1"])
     assert (found.about, found.what) == ("managers", "Manager host-n1 can't be reached")
-    (found,) = nodes(well, uses={"n1": NodeUse(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})
+    (found,) = nodes(well, usages={"n1": NodeUsage(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})
     assert (found.about, found.what) == ("disk", "The disk of host-n1 is 99% full")
-    assert nodes(well, uses={"n1": NodeUse(disk_bytes=93 * 2**30, disk_size=100 * 2**30)}) == []
-    assert [each.what for each in judge(view(well), [], Sight(""), NOW)] == ["No manager leads"]
+    assert nodes(well, usages={"n1": NodeUsage(disk_bytes=93 * 2**30, disk_size=100 * 2**30)}) == []
+    assert [each.what for each in judge(view(well), [], Observations(""), NOW)] == ["No manager leads"]
 
 
 def test_a_node_that_comes_and_goes_is_told_while_it_is_there() -> None:
-    falls, up, down = Falls(), make.node("n1"), make.node("n1", state=NodeState.DOWN)
+    down_history, up, down = DownHistory(), make.node("n1"), make.node("n1", state=NodeState.DOWN)
     for number in range(6):
-        falls.look([down if number % 2 else up], NOW - (600 - 100 * number) * NS)
-    falls.look([up], NOW)
-    (found,) = nodes(up, falls=falls.times)
+        down_history.look([down if number % 2 else up], NOW - (600 - 100 * number) * NS)
+    down_history.look([up], NOW)
+    (found,) = nodes(up, down_history=down_history.times)
     assert found.what == "Node host-n1 comes and goes: lost 3 times in 8 min"
-    assert judge(view(up), [], Sight("n1", falls=falls.times), NOW + 3600 * NS) == []
+    assert judge(view(up), [], Observations("n1", down_history=down_history.times), NOW + 3600 * NS) == []
 
 
 def test_a_certificate_that_nobody_renews_is_told_before_its_end() -> None:
@@ -171,7 +171,7 @@ def test_a_certificate_that_nobody_renews_is_told_before_its_end() -> None:
     node = make.node("n1", certificate=Certificate(certificate_pem=pem, state="issued"))
 
     def told(now: int) -> list[str]:
-        return [each.about for each in judge(view(node), [], Sight("n1"), now)]
+        return [each.about for each in judge(view(node), [], Observations("n1"), now)]
 
     assert told(NOW + life_ns // 2) == []
     assert told(NOW + life_ns - life_ns // 100) == told(NOW + 2 * life_ns) == ["certificates"]
@@ -202,7 +202,7 @@ def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str,
     state = view(DATABASE, make.node("n1"), make.node("n2"), *slot_history(DATABASE, *nodes))
     (found,) = of_service(state, DATABASE, NOW)
     assert found.what == "web.1 moved from host-n1 to host-n2 without its local volumes"
-    assert "shoal.volumes=stay web" in found.cure
+    assert "shoal.volumes=stay web" in found.hint
     assert not is_sound(state, DATABASE)
 
 
@@ -222,7 +222,7 @@ def test_the_label_ends_the_report_and_a_move_in_spite_of_it_is_reported_for_an_
 def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
     service = make.service(task=make.template(driver="local"), update=UpdateConfig(order="start-first"))
     (found,) = of_service(view(service), service, NOW)
-    assert (found.about, "--update-order stop-first" in found.cure) == ("volumes", True)
+    assert (found.about, "--update-order stop-first" in found.hint) == ("volumes", True)
     assert not is_sound(view(service), service)
 
 
@@ -230,9 +230,9 @@ def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
 @pytest.mark.parametrize("driver", ["", "local"])
 def test_no_hint_moves_tasks_off_a_node_with_local_volumes(state: NodeState, advice: str, driver: str) -> None:
     service = make.service(task=make.template(driver=driver))
-    sight = Sight("n1", falls={"n1": [NOW - NS] * 3})
-    (found,) = judge(view(make.node("n1", state=state), *slot_history(service, "n1")), [], sight, NOW)
-    assert (advice in found.cure) == (not driver)
+    observations = Observations("n1", down_history={"n1": [NOW - NS] * 3})
+    (found,) = judge(view(make.node("n1", state=state), *slot_history(service, "n1")), [], observations, NOW)
+    assert (advice in found.hint) == (not driver)
 
 
 @pytest.mark.parametrize(
@@ -249,4 +249,4 @@ def test_no_hint_sends_a_waiting_task_away_from_its_local_volume(reason: str, ad
     service = make.service(task=make.template(driver=driver, constraints=["node.hostname==w1"]))
     task = changed(make.task(service, state=TaskState.PENDING, on=""), err=f"no suitable node ({reason} on 1 node)")
     (found,) = of_service(view(service, task), service, NOW)
-    assert (advice in found.cure) == (not driver)
+    assert (advice in found.hint) == (not driver)

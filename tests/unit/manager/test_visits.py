@@ -16,7 +16,7 @@ from yarl import URL
 
 from api.errors import NotFound
 from api.server.app import App
-from api.server.authorization import Question
+from api.server.authorization import AuthzRequest
 from api.server.http import Route, hijack
 from api.server.routers import task_container
 from manager import tunnels
@@ -73,7 +73,7 @@ class Node:
 
 
 class Allows:
-    async def ask(self, question: Question) -> None:
+    async def ask(self, question: AuthzRequest) -> None:
         assert question.request_uri
 
 
@@ -152,7 +152,7 @@ async def test_a_command_with_input(world: World) -> None:
 
 async def test_the_body_outlives_who_judges_it(world: World) -> None:
     """Authorization plugins read it first."""
-    world.app.gate = Allows()
+    world.app.authz = Allows()
     async with world.client.post(f"http://x/containers/task/{world.task_id}/exec", json={"Cmd": ["ls"]}) as answer:
         assert await answer.json() == {"Asked": {"Cmd": ["ls"]}}
 
@@ -188,6 +188,6 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
 
 async def test_a_node_that_does_not_call_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
-    monkeypatch.setattr("worker.agent.tunnels.Visited.heard", lambda *_: None)  # as an older release
+    monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)  # as an older release
     status, told = await world.get("top")
     assert (status, "node w1 does not call" in told["message"]) == (503, True)

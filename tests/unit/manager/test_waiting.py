@@ -28,7 +28,7 @@ def test_each_task_that_waits_says_why_and_since_when() -> None:
         (4, "its image is being pulled, or its container made"),
     ]
     assert found[1].since == failed.status.timestamp, "since the one before it ended"
-    assert "docker service logs" in found[1].cure, "what helped the one before it helps it, too"
+    assert "docker service logs" in found[1].hint, "what helped the one before it helps it, too"
 
 
 def test_a_task_that_is_started_no_more_says_so() -> None:
@@ -45,7 +45,7 @@ def test_a_task_that_is_started_no_more_says_so() -> None:
         failed.id,
         "its restart policy starts it no more: task: non-zero exit (1)",
     )
-    assert "docker service update --force" in only.cure
+    assert "docker service update --force" in only.hint
 
 
 def test_a_task_that_fails_again_and_again_is_counted_from_its_first_failure() -> None:
@@ -66,10 +66,10 @@ def test_an_old_failure_is_not_reported_as_the_reason() -> None:
     on_dead_node = make.task(service, desired=TaskState.SHUTDOWN, at=6)
     new = make.task(service, state=TaskState.PENDING, on="", created=600)
     (found,) = waiting([old, on_dead_node, new])
-    assert (found.reason, found.since, found.cure) == ("the scheduler looks for a node", 600 * NS, "")
+    assert (found.reason, found.since, found.hint) == ("the scheduler looks for a node", 600 * NS, "")
 
 
 def test_the_hint_to_restart_keeps_a_task_with_its_local_volume() -> None:
     service = make.service(task=make.template(driver="local"))
     (found,) = waiting([make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN)])
-    assert "--force --label-add shoal.volumes=stay web" in found.cure
+    assert "--force --label-add shoal.volumes=stay web" in found.hint

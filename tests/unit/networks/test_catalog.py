@@ -11,10 +11,10 @@ from api.wire.ipam import AddressPools
 from base.ids import hex_id
 from worker.engine.networks.filters import matcher
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord
-from worker.engine.networks.store import Catalog, shown
+from worker.engine.networks.store import NetworkStore, shown
 
 
-def plan(catalog: Catalog, name: str = "blue", **body: object) -> NetworkRecord:
+def plan(catalog: NetworkStore, name: str = "blue", **body: object) -> NetworkRecord:
     request = NetworkCreate(name=name, **body)  # type: ignore[arg-type]
     return catalog.plan(request, hex_id(), 1, AddressPools(), [])
 
@@ -24,8 +24,8 @@ def config(**fields: str) -> IPAM:
 
 
 @pytest.fixture
-def catalog() -> Catalog:
-    made = Catalog()
+def catalog() -> NetworkStore:
+    made = NetworkStore()
     for name, driver in (("host", "host"), ("none", "null")):
         made.add(NetworkRecord(id=hex_id(), name=name, driver=driver))
     made.add(
@@ -39,7 +39,7 @@ def catalog() -> Catalog:
 @pytest.mark.promise(
     "networks.create.b3", "networks.create.b4", "networks.create.body.Driver", "networks.create.body.IPAM.Driver"
 )
-def test_defaults(catalog: Catalog) -> None:
+def test_defaults(catalog: NetworkStore) -> None:
     made = plan(catalog)
     assert made.driver == "bridge"
     assert made.ipam_driver == "default"
@@ -56,7 +56,7 @@ def test_defaults(catalog: Catalog) -> None:
     "networks.create.body.Labels",
     "networks.create.body.Options",
 )
-def test_what_is_asked_for_is_shown(catalog: Catalog) -> None:
+def test_what_is_asked_for_is_shown(catalog: NetworkStore) -> None:
     catalog.add(
         made := plan(
             catalog,
@@ -92,7 +92,9 @@ def test_what_is_asked_for_is_shown(catalog: Catalog) -> None:
         ({"options": {"com.docker.network.bridge.enable_icc": "maybe"}}, InvalidArgument, "enable_icc"),
     ],
 )
-def test_networks_that_cannot_be(catalog: Catalog, body: dict[str, object], kind: type[Exception], text: str) -> None:
+def test_networks_that_cannot_be(
+    catalog: NetworkStore, body: dict[str, object], kind: type[Exception], text: str
+) -> None:
     with pytest.raises(kind, match=text):
         plan(catalog, **{"name": "blue", **body})  # type: ignore[arg-type]
 
@@ -118,7 +120,7 @@ def test_networks_that_cannot_be(catalog: Catalog, body: dict[str, object], kind
     ],
 )
 def test_of_two_faults_the_first_in_dockerd_s_order_is_told(
-    catalog: Catalog, body: dict[str, object], text: str
+    catalog: NetworkStore, body: dict[str, object], text: str
 ) -> None:
     catalog.add(plan(catalog, "blue"))
     with pytest.raises(ShoalError, match=text):
@@ -126,7 +128,7 @@ def test_of_two_faults_the_first_in_dockerd_s_order_is_told(
 
 
 @pytest.mark.promise("networks.create.b5", "networks.create.b6", "networks.create.body.CheckDuplicate")
-def test_names_may_be_twice_unless_checked_and_are_then_ambiguous(catalog: Catalog) -> None:
+def test_names_may_be_twice_unless_checked_and_are_then_ambiguous(catalog: NetworkStore) -> None:
     catalog.add(first := plan(catalog))
     with pytest.raises(Conflict, match="network with name blue already exists"):
         plan(catalog, check_duplicate=True)
@@ -136,7 +138,7 @@ def test_names_may_be_twice_unless_checked_and_are_then_ambiguous(catalog: Catal
     assert catalog.resolve(first.id) == first
 
 
-def test_found_by_name_id_and_prefix(catalog: Catalog) -> None:
+def test_found_by_name_id_and_prefix(catalog: NetworkStore) -> None:
     catalog.add(made := plan(catalog))
     assert catalog.resolve("blue") is made
     assert catalog.resolve(made.id[:12]) is made
@@ -147,7 +149,7 @@ def test_found_by_name_id_and_prefix(catalog: Catalog) -> None:
 
 
 @pytest.mark.promise("networks.remove.b2")
-def test_removal_is_refused(catalog: Catalog) -> None:
+def test_removal_is_refused(catalog: NetworkStore) -> None:
     for name in ("bridge", "host", "none"):
         with pytest.raises(Forbidden, match=f"{name} is a pre-defined network and cannot be removed"):
             catalog.check_removal(catalog.resolve(name), in_use=False)
@@ -159,7 +161,7 @@ def test_removal_is_refused(catalog: Catalog) -> None:
 
 
 @pytest.mark.promise("networks.inspect.b3", "networks.list.b9")
-def test_containers_are_shown(catalog: Catalog) -> None:
+def test_containers_are_shown(catalog: NetworkStore) -> None:
     bridge = catalog.resolve("bridge")
     there = EndpointRecord(
         id="e1", network_id=bridge.id, network_name="bridge", address="172.17.0.2", prefix_len=16, mac="02:42:ac:11:0:2"
@@ -191,7 +193,7 @@ def test_containers_are_shown(catalog: Catalog) -> None:
     "networks.list.query.filters.name",
     "networks.list.query.filters.type",
 )
-def test_filters(catalog: Catalog) -> None:
+def test_filters(catalog: NetworkStore) -> None:
     catalog.add(blue := plan(catalog, "blue", labels={"tier": "front"}))
     catalog.add(plan(catalog, "green"))
 
@@ -217,5 +219,5 @@ def test_filters(catalog: Catalog) -> None:
         names(type=["odd"], dangling=["maybe"])
 
 
-def test_an_mtu_of_0_leaves_the_choice_to_the_engine(catalog: Catalog) -> None:
+def test_an_mtu_of_0_leaves_the_choice_to_the_engine(catalog: NetworkStore) -> None:
     assert plan(catalog, options={"com.docker.network.driver.mtu": "0"}).mtu == plan(catalog).mtu == 1500

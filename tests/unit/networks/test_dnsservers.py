@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from worker.engine.networks.dns import serverlink
-from worker.engine.networks.dns.lookup import MESSAGE_BYTES_MAX, Asked, Found
+from worker.engine.networks.dns.lookup import MESSAGE_BYTES_MAX, LookupRequest, LookupResponse
 from worker.engine.networks.dns.serverlink import DnsServers
 
 
@@ -45,15 +45,15 @@ async def test_a_process_gets_the_containers_that_the_last_one_never_took(
     monkeypatch.setattr(serverlink, "Unprivileged", Process)
     monkeypatch.setattr(serverlink, "open_sockets", lambda _namespace: socket.socketpair())
     servers = DnsServers(tmp_path)
-    await servers.start("one", tmp_path, lambda asked: Found(asked.number, ["10.0.0.2"], None, []))
+    await servers.start("one", tmp_path, lambda asked: LookupResponse(asked.number, ["10.0.0.2"], None, []))
     first, second = connect(), connect()
     _, descriptors, _, _ = socket.recv_fds(second[0], 1, 3)
     questions, *others = (socket.socket(fileno=descriptor) for descriptor in descriptors)
-    questions.send(msgspec.msgpack.encode(Asked(7, "web", "")))
+    questions.send(msgspec.msgpack.encode(LookupRequest(7, "web", "")))
     questions.setblocking(False)
     async with asyncio.timeout(5):
         told = await asyncio.get_running_loop().sock_recv(questions, MESSAGE_BYTES_MAX)
-    assert msgspec.msgpack.decode(told, type=Found).addresses == ["10.0.0.2"]
+    assert msgspec.msgpack.decode(told, type=LookupResponse).addresses == ["10.0.0.2"]
     for each in (questions, *others):
         each.close()
     await servers.close()

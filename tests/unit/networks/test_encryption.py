@@ -11,19 +11,19 @@ import pytest
 
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
-from api.wire.esp import OVERHEAD_BYTES, asked_for, pair_key
+from api.wire.esp import OVERHEAD_BYTES, is_requested, pair_key
 from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.kernel.xfrm import ANY, GUARDS, Policy, State
 from worker.engine.networks.overlay.sendingkeys import (
     ROTATE_NS,
+    DesiredKeys,
     Kernel,
     OwnKey,
     OwnKeys,
     Steps,
-    Told,
+    desired_keys,
     nothing,
     steps,
-    told,
 )
 
 HERE, THERE, THIRD = "192.168.9.1", "192.168.9.2", "192.168.9.3"
@@ -97,7 +97,7 @@ def test_keys_are_for_one_direction_between_two_nodes() -> None:
     ("options", "asked"), [({}, False), ({"encrypted": ""}, True), ({"encrypted": "False"}, False)]
 )
 def test_whether_encryption_is_asked_for(options: dict[str, str], asked: bool) -> None:
-    assert asked_for(options) is asked
+    assert is_requested(options) is asked
 
 
 def test_a_full_packet_fits_the_underlay() -> None:
@@ -150,7 +150,9 @@ class Host:
         keys = {(peer, spi): OverlayKey(node=peer, spi=spi, key=b"k") for peer in peers for spi in theirs[peer]}
         ours = frozenset(own.key.spi for own in self.keys.all()) if known else frozenset[int]()
         kernel = Kernel(frozenset(self.states), frozenset(self.policies))
-        return self.do(steps(self.keys, Told(self.local, keys, ours), kernel, self.draw, now_ns, replace_key=turn))
+        return self.do(
+            steps(self.keys, DesiredKeys(self.local, keys, ours), kernel, self.draw, now_ns, replace_key=turn)
+        )
 
     def sends(self) -> dict[str, int]:
         """By peer, the key in use; its state must be there."""
@@ -215,15 +217,15 @@ def test_an_spi_that_another_node_has_is_given_up() -> None:
     host = Host()
     host.draw = counter(5)
     theirs = {(THERE, spi): OverlayKey(node=THERE, spi=spi, key=b"k") for spi in (1, 2)}
-    host.do(steps(host.keys, Told(HERE, theirs, frozenset({1, 2, 5})), Kernel(), host.draw, 1))
+    host.do(steps(host.keys, DesiredKeys(HERE, theirs, frozenset({1, 2, 5})), Kernel(), host.draw, 1))
     assert host.sends() == {THERE: 5}
 
 
 def test_managers_that_have_not_spoken_are_told_from_those_that_know_no_keys() -> None:
     unspoken = msgspec.structs.replace(network(), keys=None)
-    assert told([unspoken]) is None
+    assert desired_keys([unspoken]) is None
     first, second = OverlayKey(node=THERE, spi=7, key=b"k"), OverlayKey(node=THIRD, spi=7, key=b"k")
-    said = told([unspoken, network(first), network(second, known=(2, 3))])
+    said = desired_keys([unspoken, network(first), network(second, known=(2, 3))])
     assert said is not None
     assert (said.peers, said.known) == ([THERE, THIRD], {2})
 

@@ -16,10 +16,10 @@ from api.types.swarm import NetworkSpec
 from tests.unit.networks.test_overlay import HERE, overlay, service, task
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
-from worker.engine.networks.overlay.attachments import Guests
+from worker.engine.networks.overlay.attachments import Attachments
 from worker.engine.networks.overlay.overlays import record_of
 from worker.engine.networks.overlay.state import OverlayState
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
 class Swarm:
@@ -28,10 +28,10 @@ class Swarm:
     in_swarm = True
 
     def __init__(self) -> None:
-        self.catalog, self.state = Catalog(), OverlayState()
+        self.catalog, self.state = NetworkStore(), OverlayState()
         self.sandboxes: list[SandboxRecord] = []
-        self.guests = Guests(self.catalog, self.state, lambda: self.sandboxes, self)
-        self.guests.managers = self
+        self.attachments = Attachments(self.catalog, self.state, lambda: self.sandboxes, self)
+        self.attachments.managers = self
         self.places: dict[str, OverlayService] = {}
         self.asked: list[AttachRequest] = []
         self.returned = asyncio.Event()
@@ -49,13 +49,13 @@ class Swarm:
         if self.made is not None:
             return AttachResponse(network_id="own", network_name=self.made.name, address="", made=self.made)
         address = request.address or f"10.1.0.{10 + len(self.asked)}"
-        place = OverlayTask(
+        attach = OverlayTask(
             id="g", name=request.name, address=address, node=HERE, serving=True, container_id=request.container_id,
             address6=self.six,
         )  # fmt: skip
         guest_id = f"guest-{request.container_id}"
         self.places[guest_id] = OverlayService(
-            network_id="net", id=guest_id, name=request.name, aliases=request.aliases, tasks=[place], guest=True
+            network_id="net", id=guest_id, name=request.name, aliases=request.aliases, tasks=[attach], standalone=True
         )
         asyncio.get_running_loop().call_soon(self.tell)
         return AttachResponse(network_id="net", network_name="net", address=address)
@@ -78,7 +78,7 @@ class Swarm:
         self.catalog.add(record_of(overlay()))
         services = [*self.places.values(), *more]
         self.state.apply(OverlayChange(index=1, complete=True, update=[overlay()], update_services=services))
-        self.guests.told()
+        self.attachments.on_update()
 
 
 def request(container: str = "c", **more: EndpointSettings) -> NetworkRequest:
@@ -96,27 +96,27 @@ def sandbox(container: str, address: str) -> SandboxRecord:
 
 async def test_a_network_that_nobody_here_knows_is_asked_for() -> None:
     swarm = Swarm()
-    placed = await swarm.guests.place(request(net=EndpointSettings(aliases=["db"])))
+    placed = await swarm.attachments.attach(request(net=EndpointSettings(aliases=["db"])))
     (asked,) = swarm.asked
     assert (asked.network, asked.name, asked.aliases, asked.address) == ("net", "c", ["db", "h"], "")
     settings = placed.endpoints["net"]
     assert settings.ipam_config is not None
     assert (settings.ipam_config.ipv4_address, settings.aliases) == ("10.1.0.11", ["db"])
-    await swarm.guests.close()
+    await swarm.attachments.close()
 
 
 async def test_an_ipv6_address_is_the_one_that_goes_with_the_other_or_refused() -> None:
     swarm = Swarm()
     swarm.six = "fd00:77::a01:b"
     wish = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv6_address="fd00:77:0::a01:b"))
-    placed = await swarm.guests.place(request(net=wish))
+    placed = await swarm.attachments.attach(request(net=wish))
     assert placed.endpoints["net"].ipam_config == EndpointIPAMConfig(ipv4_address="10.1.0.11")
     for given, words in (("fd00:77::a01:c", "goes with 10.1.0.12 is fd00:77::a01:c"), ("", "the network has no IPv6")):
         swarm.six = given
         with pytest.raises(errors.InvalidArgument, match=words):
-            await swarm.guests.place(request(f"other{given}", net=wish))
-        swarm.guests.done(f"other{given}")
-    await swarm.guests.close()
+            await swarm.attachments.attach(request(f"other{given}", net=wish))
+        swarm.attachments.done(f"other{given}")
+    await swarm.attachments.close()
 
 
 async def test_a_task_has_its_place_already() -> None:
@@ -124,51 +124,51 @@ async def test_a_task_has_its_place_already() -> None:
     swarm.tell(service(task(3)))
     given = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.3"))
     wish = replace(request(net=given), container_name="web.3.t3")
-    assert await swarm.guests.place(wish) == wish
+    assert await swarm.attachments.attach(wish) == wish
     assert not swarm.asked
-    await swarm.guests.close()
+    await swarm.attachments.close()
 
 
 async def test_a_place_is_given_back_when_no_sandbox_holds_it() -> None:
     swarm = Swarm()
-    await swarm.guests.place(request("a"))
+    await swarm.attachments.attach(request("a"))
     swarm.sandboxes.append(sandbox("a", "10.1.0.11"))
-    swarm.guests.done("a")
-    await swarm.guests.place(request("b"))
-    swarm.guests.done("b")  # its start failed
+    swarm.attachments.done("a")
+    await swarm.attachments.attach(request("b"))
+    swarm.attachments.done("b")  # its start failed
     await swarm.returned.wait()
     assert set(swarm.places) == {"guest-a"}
     swarm.returned.clear()
     swarm.sandboxes.clear()
-    swarm.guests.tidy()
+    swarm.attachments.tidy()
     await swarm.returned.wait()
     assert not swarm.places
-    await swarm.guests.close()
+    await swarm.attachments.close()
 
 
 async def test_a_network_of_the_nodes_own_is_made_and_goes_with_its_last_container() -> None:
     swarm = Swarm()
     swarm.made = NetworkSpec(name="lan", of_nodes=True)
     wish = EndpointSettings(aliases=["db"])
-    placed = await swarm.guests.place(request("a", net=wish))
+    placed = await swarm.attachments.attach(request("a", net=wish))
     assert (placed.mode, placed.endpoints) == ("lan", {"lan": wish})
     assert swarm.here == {"own"}
     held = sandbox("a", "10.99.0.5")
     swarm.sandboxes.append(replace(held, endpoints=(replace(held.endpoints[0], network_id="own"),)))
-    swarm.guests.done("a")
+    swarm.attachments.done("a")
     assert swarm.here == {"own"}
     swarm.sandboxes.clear()
-    swarm.guests.tidy()
+    swarm.attachments.tidy()
     await swarm.returned.wait()
     assert not swarm.here
-    await swarm.guests.close()
+    await swarm.attachments.close()
 
 
 async def test_a_start_without_managers_says_why_and_holds_nothing() -> None:
     swarm = Swarm()
     swarm.away = True
     with pytest.raises(errors.Unavailable, match="no manager"):
-        await swarm.guests.place(request())
-    swarm.guests.done("c")
+        await swarm.attachments.attach(request())
+    swarm.attachments.done("c")
     assert not swarm.places
-    await swarm.guests.close()
+    await swarm.attachments.close()

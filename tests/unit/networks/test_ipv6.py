@@ -24,8 +24,8 @@ from worker.engine.networks.dns.table import NameTable
 from worker.engine.networks.firewall.rules import IPV6, bridges, bridges6, members, publish, unpublish
 from worker.engine.networks.kernel.conntrack import leads_to_port, within
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.ports.allocator import HostPorts, PortInUse, PortWish, wishes
-from worker.engine.networks.store import Catalog, shown
+from worker.engine.networks.ports.allocator import HostPorts, PortInUse, PortRequest, port_requests
+from worker.engine.networks.store import NetworkStore, shown
 
 # --- addresses ------------------------------------------------------------------------------------------------------
 
@@ -79,11 +79,11 @@ def test_unique_local_addresses_by_chance_and_never_taken_ones() -> None:
 
 
 @pytest.fixture
-def catalog() -> Catalog:
-    return Catalog()
+def catalog() -> NetworkStore:
+    return NetworkStore()
 
 
-def plan(catalog: Catalog, *configs: IPAMConfig, ipv6: bool = True, name: str = "six") -> NetworkRecord:
+def plan(catalog: NetworkStore, *configs: IPAMConfig, ipv6: bool = True, name: str = "six") -> NetworkRecord:
     body = NetworkCreate(name=name, enable_ipv6=ipv6, ipam=IPAM(config=list(configs)))
     made = catalog.plan(body, hex_id(), 1, AddressPools(), [])
     catalog.add(made)
@@ -91,7 +91,7 @@ def plan(catalog: Catalog, *configs: IPAMConfig, ipv6: bool = True, name: str = 
 
 
 @pytest.mark.promise("networks.create.b12")
-def test_a_network_of_both_kinds_is_shown(catalog: Catalog) -> None:
+def test_a_network_of_both_kinds_is_shown(catalog: NetworkStore) -> None:
     four = IPAMConfig(subnet="10.9.0.0/24", gateway="10.9.0.9")
     six = IPAMConfig(subnet="fd00:9::/64", ip_range="fd00:9::100/120", auxiliary_addresses={"a": "fd00:9::7"})
     made = plan(catalog, six, four)
@@ -108,7 +108,7 @@ def test_a_network_of_both_kinds_is_shown(catalog: Catalog) -> None:
     ]
 
 
-def test_a_subnet_without_the_flag_is_shown_and_serves_for_nothing(catalog: Catalog) -> None:
+def test_a_subnet_without_the_flag_is_shown_and_serves_for_nothing(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"), ipv6=False)
     view = msgspec.to_builtins(shown(made, []))
     assert view["EnableIPv6"] is False
@@ -128,7 +128,7 @@ def test_a_subnet_without_the_flag_is_shown_and_serves_for_nothing(catalog: Cata
     ],
 )
 def test_networks_that_cannot_be(
-    catalog: Catalog, configs: tuple[IPAMConfig, ...], kind: type[Exception], text: str
+    catalog: NetworkStore, configs: tuple[IPAMConfig, ...], kind: type[Exception], text: str
 ) -> None:
     plan(catalog, IPAMConfig(subnet="fd00:9::/64"), name="first")
     with pytest.raises(kind, match=text):
@@ -160,25 +160,25 @@ def wish(**fields: object) -> EndpointSettings:
         (wish(link_local_ips=["fe80::1%eth0"]), "invalid link-local IP address"),
     ],
 )
-def test_addresses_that_cannot_be(catalog: Catalog, settings: EndpointSettings, text: str) -> None:
+def test_addresses_that_cannot_be(catalog: NetworkStore, settings: EndpointSettings, text: str) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument, match=text):
-        addresses.wished(made, settings, catalog)
+        addresses.requested(made, settings, catalog)
 
 
-def test_a_network_without_ipv6_has_no_such_addresses(catalog: Catalog) -> None:
+def test_a_network_without_ipv6_has_no_such_addresses(catalog: NetworkStore) -> None:
     made = plan(catalog, ipv6=False)
-    assert addresses.wished(made, wish(link_local_ips=["169.254.1.1"]), catalog).link_local == ("169.254.1.1",)
+    assert addresses.requested(made, wish(link_local_ips=["169.254.1.1"]), catalog).link_local == ("169.254.1.1",)
     for settings in (wish(ipv6_address="fd00::2"), wish(link_local_ips=["fe80::2"])):
         with pytest.raises(InvalidArgument) as refused:
-            addresses.wished(made, settings, catalog)
+            addresses.requested(made, settings, catalog)
         assert refused.value.once.endswith("network six has no IPv6")
 
 
-def test_all_that_is_wrong_is_said_at_once(catalog: Catalog) -> None:
+def test_all_that_is_wrong_is_said_at_once(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument) as refused:
-        addresses.wished(made, wish(ipv4_address="bad", ipv6_address="fd01::2", link_local_ips=["none"]), catalog)
+        addresses.requested(made, wish(ipv4_address="bad", ipv6_address="fd01::2", link_local_ips=["none"]), catalog)
     assert refused.value.message.splitlines() == [
         "invalid endpoint settings:",
         "* invalid IPv4 address: bad",
@@ -189,9 +189,9 @@ def test_all_that_is_wrong_is_said_at_once(catalog: Catalog) -> None:
     assert refused.value.once == "invalid IPv4Address 'bad': not an IPv4 address"
 
 
-def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: Catalog) -> None:
+def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
-    want = addresses.wished(made, wish(ipv6_address="fd00:9::5"), catalog)
+    want = addresses.requested(made, wish(ipv6_address="fd00:9::5"), catalog)
     addresses.allocate(made, want, catalog)
     before = set(catalog.subnets[made.id].used)
     with pytest.raises(Conflict):
@@ -199,11 +199,11 @@ def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: Catalog) -> No
     assert catalog.subnets[made.id].used == before
 
 
-def test_a_full_network_is_named(catalog: Catalog) -> None:
+def test_a_full_network_is_named(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="10.9.0.0/30"), ipv6=False)
-    addresses.allocate(made, addresses.Wish(), catalog)
+    addresses.allocate(made, addresses.AddressRequest(), catalog)
     with pytest.raises(Unavailable) as refused:
-        addresses.allocate(made, addresses.Wish(), catalog)
+        addresses.allocate(made, addresses.AddressRequest(), catalog)
     assert refused.value.message == f"no available IPv4 addresses on this network's address pools: six ({made.id})"
 
 
@@ -236,20 +236,20 @@ def test_names_are_answered_in_the_family_that_is_asked_for() -> None:
 
 def test_a_binding_without_an_address_is_for_both_families() -> None:
     asked = {"80/tcp": [PortBinding(host_port="8080"), PortBinding(host_ip="fd00::0:9", host_port="81")]}
-    assert wishes(asked, [], publish_all=False, ipv6=True) == [
-        PortWish("tcp", 80, "0.0.0.0", range(8080, 8081), "::"),
-        PortWish("tcp", 80, "fd00::9", range(81, 82)),
+    assert port_requests(asked, [], publish_all=False, ipv6=True) == [
+        PortRequest("tcp", 80, "0.0.0.0", range(8080, 8081), "::"),
+        PortRequest("tcp", 80, "fd00::9", range(81, 82)),
     ]
-    (named,) = wishes({"80": [PortBinding(host_ip="0.0.0.0")]}, [], publish_all=False, ipv6=True)
+    (named,) = port_requests({"80": [PortBinding(host_ip="0.0.0.0")]}, [], publish_all=False, ipv6=True)
     assert named.twin == ""
-    (default,) = wishes({"80": [PortBinding()]}, [], publish_all=False, default_ip="127.0.0.1", ipv6=True)
+    (default,) = port_requests({"80": [PortBinding()]}, [], publish_all=False, default_ip="127.0.0.1", ipv6=True)
     assert default.host_ips == ("127.0.0.1",)
 
 
 @pytest.mark.parametrize("text", ["::1", "fd00::9"])
 def test_bindings_that_need_more_than_there_is(text: str) -> None:
     with pytest.raises(NotSupported, match="IPv6"):
-        wishes({"80": [PortBinding(host_ip=text)]}, [], publish_all=False, ipv6=text == "::1")
+        port_requests({"80": [PortBinding(host_ip=text)]}, [], publish_all=False, ipv6=text == "::1")
 
 
 def test_families_have_ports_of_their_own_and_twins_the_same() -> None:
@@ -257,16 +257,16 @@ def test_families_have_ports_of_their_own_and_twins_the_same() -> None:
     ports = HostPorts()
     only = range(port, port + 1)
     try:
-        assert ports.take(PortWish("tcp", 80, "::", only)) == port
-        assert ports.take(PortWish("tcp", 80, "127.0.0.1", only)) == port
+        assert ports.take(PortRequest("tcp", 80, "::", only)) == port
+        assert ports.take(PortRequest("tcp", 80, "127.0.0.1", only)) == port
         for address in ("::", "fd00::9"):
             with pytest.raises(PortInUse, match="already allocated"):
-                ports.take(PortWish("tcp", 80, address, only))
+                ports.take(PortRequest("tcp", 80, address, only))
         ports.give_back("tcp", "127.0.0.1", port)
         with pytest.raises(PortInUse, match="already allocated"):
-            ports.take(PortWish("tcp", 80, "0.0.0.0", only, "::"))
+            ports.take(PortRequest("tcp", 80, "0.0.0.0", only, "::"))
         ports.give_back("tcp", "::", port)
-        assert ports.take(PortWish("tcp", 80, "0.0.0.0", only, "::")) == port
+        assert ports.take(PortRequest("tcp", 80, "0.0.0.0", only, "::")) == port
     finally:
         ports.close()
 
@@ -279,7 +279,7 @@ def test_half_a_twin_is_not_kept() -> None:
         other.listen()
         ports = HostPorts()
         with pytest.raises(PortInUse, match="address already in use"):
-            ports.take(PortWish("tcp", 80, "0.0.0.0", range(port, port + 1), "::"))
+            ports.take(PortRequest("tcp", 80, "0.0.0.0", range(port, port + 1), "::"))
         with socket.create_server(("0.0.0.0", port)):
             pass
 
@@ -300,7 +300,7 @@ def test_each_port_is_in_the_table_of_its_family() -> None:
     assert unpublish("t", [WEB6]).splitlines()[1] == "delete element ip6 t tcp_any { 8080 }"
 
 
-def test_the_table_of_ipv6_names_its_own_and_cuts_the_others_off(catalog: Catalog) -> None:
+def test_the_table_of_ipv6_names_its_own_and_cuts_the_others_off(catalog: NetworkStore) -> None:
     six = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     four = plan(catalog, ipv6=False, name="four")
     elements = members(bridges6([six, four]), IPV6)

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from api import errors
 from api.types.dataplane import (
+    IngressEndpoint,
     Overlay,
     OverlayChange,
-    OverlayGate,
     OverlayPool,
     OverlayPort,
     OverlayService,
@@ -34,16 +34,16 @@ from worker.engine.networks.kernel.netlink import attribute
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
-from worker.engine.networks.listenaddresses import HostAddresses, addresses, number, place
+from worker.engine.networks.listenaddresses import HostAddresses, addresses, listen_address, number
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import loadbalancer, vxlan
-from worker.engine.networks.overlay.ingress import gate_targets, host_targets, relay_entries, udp_gone
+from worker.engine.networks.overlay.ingress import host_targets, ingress_targets, proxy_entries, udp_gone
 from worker.engine.networks.overlay.overlays import record_of
 from worker.engine.networks.overlay.state import OverlayState, changed_backends, ended_tasks
 from worker.engine.networks.proxy.table import Entry
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
-from worker.engine.networks.store import Catalog, shown
+from worker.engine.networks.store import NetworkStore, shown
 from worker.engine.syscalls import netns
 
 HERE, THERE = "192.168.0.1", "192.168.0.2"
@@ -144,7 +144,7 @@ def test_services_go_with_their_network_and_strays_are_not_taken_in() -> None:
 
 
 def test_gates_of_other_nodes_are_peers() -> None:
-    ingress = overlay(ingress=True, gates=[OverlayGate(address="10.1.0.40", node=THERE)])
+    ingress = overlay(ingress=True, ingress_endpoints=[IngressEndpoint(address="10.1.0.40", node=THERE)])
     assert state(networks=(ingress,)).peers("net") == {"10.1.0.40": THERE}
 
 
@@ -160,7 +160,7 @@ def test_only_a_task_of_this_host_may_take_its_address() -> None:
 
 
 def test_a_container_can_outlive_an_overlay_and_still_change_its_other_networks() -> None:
-    catalog = Catalog()
+    catalog = NetworkStore()
     catalog.add(record_of(overlay("app")))
     way_out = EndpointRecord(id="w", network_id="gw", network_name=GATEWAY_NETWORK, link="w")
     gone, app = (
@@ -231,7 +231,7 @@ def test_a_port_leads_to_tasks_of_the_host_first_and_to_the_gate_else() -> None:
     assert host_targets([one], {"web.3.t3": "172.18.0.5"}, "172.18.0.2") == {("tcp", 8080): [("172.18.0.5", 80)]}
     assert host_targets([one], {}, "172.18.0.2") == {("tcp", 8080): [("172.18.0.2", 8080)]}
     assert host_targets([one], {}, "") == {("tcp", 8080): []}, "no gate yet: refused, never lost"
-    assert gate_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}
+    assert ingress_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}
 
 
 def test_a_port_without_tasks_is_refused() -> None:
@@ -245,20 +245,20 @@ def test_a_local_only_service_never_leaves_the_host() -> None:
         ports=[OverlayPort(protocol="tcp", published=8080, target=80)],
     )  # fmt: skip
     assert host_targets([near], {}, "172.18.0.2") == {("tcp", 8080): []}
-    assert gate_targets([near]) == {}
+    assert ingress_targets([near]) == {}
 
 
 def test_a_relayed_port_has_no_rules_unless_it_is_refused() -> None:
     ports = {"proxied": [OverlayPort(protocol="tcp", published=8080, target=80)], "ports": []}
-    relayed = replace(service(task(3), task(4, THERE), task(5, serving=False)), **ports)
+    proxied = replace(service(task(3), task(4, THERE), task(5, serving=False)), **ports)
     local = {"web.3.t3": "172.18.0.5"}
-    assert host_targets([relayed], local, "172.18.0.2") == {}, "it reaches the socket that holds the port"
-    assert relay_entries([relayed], HERE) == {8080: Entry(80, ("10.1.0.3",), ("10.1.0.4",))}
-    assert host_targets([relayed], local, "") == {("tcp", 8080): []}, "no gate yet: tasks can't be reached"
-    idle = replace(relayed, tasks=[task(5, serving=False)])
+    assert host_targets([proxied], local, "172.18.0.2") == {}, "it reaches the socket that holds the port"
+    assert proxy_entries([proxied], HERE) == {8080: Entry(80, ("10.1.0.3",), ("10.1.0.4",))}
+    assert host_targets([proxied], local, "") == {("tcp", 8080): []}, "no gate yet: tasks can't be reached"
+    idle = replace(proxied, tasks=[task(5, serving=False)])
     assert host_targets([idle], local, "172.18.0.2") == {("tcp", 8080): []}
-    assert relay_entries([idle], HERE) == {8080: Entry(80)}, "the relay keeps its open connections"
-    assert relay_entries([service(task(3))], HERE) == {}
+    assert proxy_entries([idle], HERE) == {8080: Entry(80)}, "the relay keeps its open connections"
+    assert proxy_entries([service(task(3))], HERE) == {}
 
 
 def test_a_port_on_chosen_addresses_answers_there_alone() -> None:
@@ -272,8 +272,8 @@ def test_a_port_on_chosen_addresses_answers_there_alone() -> None:
     found = host_targets([one], local, "172.18.0.2", places)
     assert found == {("tcp", 8080, each): [("172.18.0.5", 80)] for each in ("192.0.2.1", "198.51.100.7", "10.9.9.9")}
     six = number(("2001:db8::1", 8080))
-    assert relay_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
-    assert gate_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}
+    assert proxy_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
+    assert ingress_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}
     elsewhere = partial(addresses, ingress=overlay(), host=HostAddresses())
     assert host_targets([one], local, "172.18.0.2", elsewhere) == {("tcp", 8080, "10.9.9.9"): [("172.18.0.5", 80)]}
 
@@ -281,16 +281,16 @@ def test_a_port_on_chosen_addresses_answers_there_alone() -> None:
 def test_ports_answer_by_ipv6_where_the_host_has_it() -> None:
     one, six = service(task(3), task(4, THERE)), number((ANY6, 8080))
     places = partial(addresses, ingress=overlay(), host=HostAddresses(ipv6=True))
-    assert relay_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
-    relayed = replace(one, proxied=one.ports, ports=[])
+    assert proxy_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
+    proxied = replace(one, proxied=one.ports, ports=[])
     both = Entry(80, ("10.1.0.3",), ("10.1.0.4",))
-    assert relay_entries([relayed], HERE, places) == {8080: both, six: both}
-    assert relay_entries([replace(one, local_only=True)], HERE, places) == {}, "tasks would not see the clients"
+    assert proxy_entries([proxied], HERE, places) == {8080: both, six: both}
+    assert proxy_entries([replace(one, local_only=True)], HERE, places) == {}, "tasks would not see the clients"
 
 
 @pytest.mark.parametrize("where", [(ANY, 80), (ANY6, 65535), ("10.0.0.5", 1), ("2001:db8::5", 8080)])
 def test_the_number_of_a_socket_tells_its_place(where: tuple[str, int]) -> None:
-    assert place(number(where)) == where
+    assert listen_address(number(where)) == where
     assert number((ANY, 80)) == 80
 
 
@@ -358,9 +358,9 @@ def test_changing_the_mesh_comes_to_the_same_as_writing_it_anew(
 
     for table, whole in (
         ("shoal_mesh", lambda state: loadbalancer.whole_mesh("shoal_mesh", state)),
-        (loadbalancer.GATE, lambda state: loadbalancer.whole_gate(state, "eth0")),
+        (loadbalancer.INGRESS_SANDBOX, lambda state: loadbalancer.whole_ingress_sandbox(state, "eth0")),
     ):
-        if table == loadbalancer.GATE and any(len(key) == 3 for key in (*before, *after)):
+        if table == loadbalancer.INGRESS_SANDBOX and any(len(key) == 3 for key in (*before, *after)):
             continue  # the gate's ports answer on all of its addresses
         step = loadbalancer.change_publications(table, before, after)
         changed = netns.in_new(partial(listed, table, whole(before), step))
@@ -381,7 +381,9 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
             context.free()
 
     host = netns.in_new(lambda: listed(loadbalancer.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh"))
-    gate = netns.in_new(lambda: listed(loadbalancer.whole_gate(publications, "eth0"), loadbalancer.GATE))
+    gate = netns.in_new(
+        lambda: listed(loadbalancer.whole_ingress_sandbox(publications, "eth0"), loadbalancer.INGRESS_SANDBOX)
+    )
     assert "0 : 10.0.0.1 . 80, 1 : 10.0.0.2 . 81" in host
     assert "elements = { 81 }" in host
     assert "masquerade" not in host, "the client's address is kept"

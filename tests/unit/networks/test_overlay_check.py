@@ -17,7 +17,7 @@ from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.overlays import Overlays
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
 async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ async def test_an_encrypted_network_sends_nothing_where_nodes_have_ipv6(tmp_path
         with pytest.raises(NotSupported, match="network closed is encrypted, which needs IPv4"):
             await overlays.require_encryption(["net"])
         with pytest.raises(NotSupported, match="needs IPv4"):
-            await overlays._stand_up("net")
+            await overlays._set_up("net")
         assert not overlays.path("net").exists()
     finally:
         await overlays.close()
@@ -79,7 +79,7 @@ async def test_a_change_of_the_managers_waits_for_no_namespace(
     )
     held = [sandbox] if slow == "ensure" else []
     (tmp_path / "net").touch()
-    overlays = Overlays(_Records(), tmp_path, Catalog(), lambda: held, Esp(tmp_path, SystemClock()))
+    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: held, Esp(tmp_path, SystemClock()))
     if slow == "ensure":
         overlays.state.networks["net"] = _network("net")
     try:
@@ -116,7 +116,7 @@ async def test_a_removed_network_goes_in_the_background_but_before_the_next_of_i
     sandbox = SandboxRecord(
         id="s1", container_id="c1", container_name="web.1", mode="new", netns="", directory="", endpoints=(place,)
     )
-    overlays = Overlays(_Records(), tmp_path, Catalog(), lambda: [sandbox], Esp(tmp_path, SystemClock()))
+    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: [sandbox], Esp(tmp_path, SystemClock()))
     overlays.state.networks["old"] = _network("old")
     (tmp_path / "old").touch()
     try:
@@ -156,7 +156,7 @@ async def test_encryption_stays_while_a_container_joins_a_network_that_goes(tmp_
         async def clear(self) -> None:
             cleared.append(True)
 
-    overlays = Overlays(_Records(), tmp_path, Catalog(), lambda: held, Keys(tmp_path / "keys", SystemClock()))
+    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: held, Keys(tmp_path / "keys", SystemClock()))
     try:
         await overlays.check()
         assert not cleared

@@ -6,9 +6,9 @@ import pytest
 
 from worker.engine.networks.firewall import foreignrules, legacy
 from worker.engine.networks.firewall.foreignrules import (
-    PLACES,
+    FOREIGN_CHAINS,
     Chain,
-    Place,
+    ForeignChain,
     apart,
     as_nft,
     decide,
@@ -19,7 +19,7 @@ from worker.engine.networks.firewall.foreignrules import (
 from worker.engine.networks.kernel.rtnl import LinkSeen
 from worker.engine.networks.model import NetworkRecord
 
-IPTABLES, IP6TABLES, FIREWALLD = PLACES
+IPTABLES, IP6TABLES, FIREWALLD = FOREIGN_CHAINS
 OWN = "SHOAL-1"
 FOUR = NetworkRecord(id="1", name="bridge", driver="bridge", bridge="shoal0")
 SIX = NetworkRecord(id="2", name="six", driver="bridge", bridge="br-six", ipv6=True)
@@ -31,7 +31,9 @@ def chain(*texts: str, refuses: bool = True) -> Chain:
     return Chain(refuses, tuple((text, 10 + number) for number, text in enumerate(texts)))
 
 
-def commands(place: Place, theirs: Chain, refusing: tuple[str, ...], own: str, now: Chain, rules: list[str]) -> str:
+def commands(
+    place: ForeignChain, theirs: Chain, refusing: tuple[str, ...], own: str, now: Chain, rules: list[str]
+) -> str:
     step = decide(place, theirs, refusing, own, now, rules)
     return as_nft(place, step) if step is not None else ""
 

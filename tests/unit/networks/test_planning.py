@@ -20,15 +20,15 @@ from worker.engine.networks.model import NetworkRecord, PoolRecord, PublishedPor
 from worker.engine.networks.ports import mapper as port_mapper
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.sandbox.views import view
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 TAKEN = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.9"))
 
 
 @pytest.fixture
-def catalog() -> Catalog:
+def catalog() -> NetworkStore:
     """The networks one, two and three, and `inner`, which is internal."""
-    made = Catalog()
+    made = NetworkStore()
     for number, name in enumerate(("one", "two", "three", "inner"), start=1):
         subnet, gateway = f"10.{number}.0.0/24", f"10.{number}.0.1"
         made.add(
@@ -41,24 +41,26 @@ def catalog() -> Catalog:
     return made
 
 
-def start(catalog: Catalog, *names: str, **wishes: EndpointSettings) -> SandboxRecord:
+def start(catalog: NetworkStore, *names: str, **wishes: EndpointSettings) -> SandboxRecord:
     endpoints = {name: wishes.get(name, EndpointSettings()) for name in names}
     request = NetworkRequest("c" * 64, "web", "web", mode=names[0], endpoints=endpoints)
     return sandbox_plan.sandbox(request, [catalog.resolve(name) for name in names], catalog, Path("/n"), "")
 
 
-def used(catalog: Catalog) -> dict[str, int]:
+def used(catalog: NetworkStore) -> dict[str, int]:
     return {name: len(subnet.used) for name, subnet in catalog.subnets.items()}
 
 
-def test_a_container_that_can_not_have_all_its_addresses_has_none(catalog: Catalog) -> None:
+def test_a_container_that_can_not_have_all_its_addresses_has_none(catalog: NetworkStore) -> None:
     before = used(catalog)
     with pytest.raises(Conflict, match="Address already in use"):
         start(catalog, "one", "two", two=TAKEN)
     assert used(catalog) == before
 
 
-def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_hardware_address(catalog: Catalog) -> None:
+def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_hardware_address(
+    catalog: NetworkStore,
+) -> None:
     wish = EndpointSettings(mac_address="02-00-00-00-00-AA", aliases=["also"])
     running = sandbox_plan.connected(start(catalog, "one"), catalog.resolve("two"), wish, catalog)
     started = start(catalog, "one", "three", three=wish)
@@ -68,7 +70,7 @@ def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_har
     assert (early.mac, late.mac[:6]) == ("02:00:00:00:00:aa", "02:42:")  # as with dockerd
 
 
-def test_what_a_running_container_can_not_join_or_leave(catalog: Catalog) -> None:
+def test_what_a_running_container_can_not_join_or_leave(catalog: NetworkStore) -> None:
     running = start(catalog, "one")
     before = used(catalog)
     with pytest.raises(Forbidden, match="already exists in network one"):
@@ -80,7 +82,7 @@ def test_what_a_running_container_can_not_join_or_leave(catalog: Catalog) -> Non
     assert used(catalog) == before
 
 
-def test_published_ports_follow_the_endpoints_that_are_left(catalog: Catalog) -> None:
+def test_published_ports_follow_the_endpoints_that_are_left(catalog: NetworkStore) -> None:
     running = start(catalog, "one", "inner", "two")
     port = PublishedPort(
         protocol="tcp", host_ip="0.0.0.0", host_port=80, container_ip=running.endpoints[0].address, container_port=80
@@ -95,7 +97,7 @@ def test_published_ports_follow_the_endpoints_that_are_left(catalog: Catalog) ->
     assert last.published == ()
 
 
-def test_ports_are_shown_as_far_as_a_network_can_publish_them(catalog: Catalog) -> None:
+def test_ports_are_shown_as_far_as_a_network_can_publish_them(catalog: NetworkStore) -> None:
     running = replace(start(catalog, "one"), exposed=("53/udp",))
     assert view(running).ports == {"53/udp": None}
     alone = sandbox_plan.disconnected(running, catalog.resolve("one"), catalog)
@@ -108,17 +110,17 @@ def test_a_container_of_an_earlier_release_starts_with_aliases_on_the_default_br
     bridge = NetworkRecord(
         id="b", name="bridge", driver="bridge", bridge="shoal0", subnet="10.9.0.0/24", gateway="10.9.0.1"
     )
-    made = Catalog()
+    made = NetworkStore()
     made.add(bridge)
     assert bridge.predefined
     with pytest.raises(InvalidArgument, match="network-scoped alias"):
-        addresses.wished(bridge, EndpointSettings(aliases=["db"]), made)
+        addresses.requested(bridge, EndpointSettings(aliases=["db"]), made)
     assert start(made, "bridge", bridge=EndpointSettings(aliases=["db"])).endpoints[0].address == "10.9.0.2"
 
 
 @pytest.mark.parametrize("name", ["bridge", "host", "none"])
 def test_what_earlier_releases_took_is_refused_to_new_containers_alone(name: str) -> None:
-    made = Catalog()
+    made = NetworkStore()
     driver = {"none": "null"}.get(name, name)
     subnet, gateway = ("10.9.0.0/24", "10.9.0.1") if name == "bridge" else ("", "")
     made.add(network := NetworkRecord(id="n", name=name, driver=driver, subnet=subnet, gateway=gateway))
@@ -147,13 +149,15 @@ def _later(**addresses: Any) -> dict[str, Any]:
         ({"ports": {"80/tcp": [PortBinding(host_port="70000")]}}, "70000"),
     ],
 )
-def test_a_missing_network_excuses_no_impossible_setting(catalog: Catalog, wish: dict[str, Any], text: str) -> None:
+def test_a_missing_network_excuses_no_impossible_setting(
+    catalog: NetworkStore, wish: dict[str, Any], text: str
+) -> None:
     request = NetworkRequest("c" * 64, "web", "web", mode="later", **wish)
     with pytest.raises(InvalidArgument, match=text):
         validate.check(request, catalog, NetworkConfig())
 
 
-def test_any_address_may_be_asked_of_a_missing_network(catalog: Catalog) -> None:
+def test_any_address_may_be_asked_of_a_missing_network(catalog: NetworkStore) -> None:
     wish = _later(ipv4_address="192.0.2.9", ipv6_address="2001:db8::9", link_local_ips=["fe80::9"])
     with pytest.raises(NotFound, match="network later not found"):
         validate.check(NetworkRequest("c" * 64, "web", "web", mode="later", **wish), catalog, NetworkConfig())
@@ -164,7 +168,7 @@ def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> Non
         id="n", name="n", driver="bridge", bridge="n", subnet="10.9.0.0/24", gateway="10.9.0.1",
         ipv6=True, pool6=PoolRecord(subnet="2001:db8::/64", gateway="2001:db8::1"),
     )  # fmt: skip
-    made = Catalog()
+    made = NetworkStore()
     made.add(both)
     request = NetworkRequest("c" * 64, "web", "web", mode="n")
     found = [

@@ -14,28 +14,28 @@ from worker.engine.networks.ports.allocator import (
     EPHEMERAL,
     HostPorts,
     PortInUse,
-    PortWish,
+    PortRequest,
     parse_host_ports,
     parse_port,
-    wishes,
+    port_requests,
 )
 
 
 def test_wishes_in_order_of_ports() -> None:
-    found = wishes(
+    found = port_requests(
         {"80/tcp": [PortBinding(host_port="8080"), PortBinding(host_ip="127.0.0.1", host_port="9000-9002")], "22": []},
         ["53/udp", "80/tcp"],
         publish_all=True,
     )
     assert found == [
-        PortWish("udp", 53, ANY, range(0)),
-        PortWish("tcp", 80, ANY, range(8080, 8081)),
-        PortWish("tcp", 80, "127.0.0.1", range(9000, 9003)),
+        PortRequest("udp", 53, ANY, range(0)),
+        PortRequest("tcp", 80, ANY, range(8080, 8081)),
+        PortRequest("tcp", 80, "127.0.0.1", range(9000, 9003)),
     ]
 
 
 def test_exposed_ports_alone_are_not_published() -> None:
-    assert wishes({}, ["80/tcp"], publish_all=False) == []
+    assert port_requests({}, ["80/tcp"], publish_all=False) == []
 
 
 @pytest.mark.parametrize("text", ["", "0", "x", "70000/tcp", "80/icmp", "80/tcp/x", "-1"])
@@ -52,9 +52,9 @@ def test_host_ports_that_cannot_be(text: str) -> None:
 
 def test_addresses_that_cannot_be() -> None:
     with pytest.raises(InvalidArgument, match="invalid IP address"):
-        wishes({"80/tcp": [PortBinding(host_ip="localhost")]}, [], publish_all=False)
+        port_requests({"80/tcp": [PortBinding(host_ip="localhost")]}, [], publish_all=False)
     with pytest.raises(NotSupported, match="IPv6"):
-        wishes({"80/tcp": [PortBinding(host_ip="::1")]}, [], publish_all=False)
+        port_requests({"80/tcp": [PortBinding(host_ip="::1")]}, [], publish_all=False)
 
 
 @pytest.fixture
@@ -64,12 +64,12 @@ def ports() -> HostPorts:
 
 def test_a_port_is_held_until_given_back(ports: HostPorts) -> None:
     port = free_port()
-    wish = PortWish("tcp", 80, "127.0.0.1", range(port, port + 1))
+    wish = PortRequest("tcp", 80, "127.0.0.1", range(port, port + 1))
     assert ports.take(wish) == port
     with pytest.raises(PortInUse, match=f"Bind for 127.0.0.1:{port} failed: port is already allocated"):
         ports.take(wish)
     with pytest.raises(PortInUse, match="already allocated"):
-        ports.take(PortWish("tcp", 80, ANY, range(port, port + 1)))
+        ports.take(PortRequest("tcp", 80, ANY, range(port, port + 1)))
     with pytest.raises(OSError, match="in use"), socket.create_server(("127.0.0.1", port)):
         pass
     ports.give_back("tcp", "127.0.0.1", port)
@@ -82,22 +82,22 @@ def test_a_port_of_another_program_is_refused(ports: HostPorts) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with pytest.raises(PortInUse, match="address already in use"):
-            ports.take(PortWish("tcp", 80, "127.0.0.1", range(port, port + 1)))
+            ports.take(PortRequest("tcp", 80, "127.0.0.1", range(port, port + 1)))
     ports.close()
 
 
 def test_a_range_takes_its_first_free_port_and_protocols_are_apart(ports: HostPorts) -> None:
     port = free_port()
-    wish = PortWish("tcp", 80, "127.0.0.1", range(port, min(port + 50, 65535)))
+    wish = PortRequest("tcp", 80, "127.0.0.1", range(port, min(port + 50, 65535)))
     first, second = ports.take(wish), ports.take(wish)
     assert first < second
-    assert ports.take(PortWish("udp", 80, "127.0.0.1", range(first, first + 1))) == first
+    assert ports.take(PortRequest("udp", 80, "127.0.0.1", range(first, first + 1))) == first
     ports.close()
 
 
 def test_ephemeral_ports(ports: HostPorts) -> None:
     """In order, also when one was given back: whoever still calls the last container finds nobody, not another."""
-    wish = PortWish("udp", 53, "127.0.0.1", range(0))
+    wish = PortRequest("udp", 53, "127.0.0.1", range(0))
     got = [ports.take(wish) for _ in range(20)]
     assert got == sorted(set(got))
     assert all(port in EPHEMERAL for port in got)

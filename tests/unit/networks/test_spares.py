@@ -8,7 +8,7 @@ from typing import BinaryIO
 import pytest
 
 from worker.engine.networks.kernel import links, netnspool
-from worker.engine.networks.kernel.netnspool import SPARES_MAX, Spares
+from worker.engine.networks.kernel.netnspool import SPARES_MAX, NetnsPool
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ async def ready(made: list[BinaryIO], count: int) -> None:
 
 
 async def test_many_creations_make_few_namespaces(made: list[BinaryIO]) -> None:
-    kept = Spares()
+    kept = NetnsPool()
     for _ in range(3):
         for _ in range(SPARES_MAX):
             kept.expect()
@@ -43,7 +43,7 @@ async def test_many_creations_make_few_namespaces(made: list[BinaryIO]) -> None:
 
 async def test_a_namespace_is_taken_once_or_given_up(made: list[BinaryIO], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(netnspool, "GOOD_S", 0.05)
-    kept = Spares()
+    kept = NetnsPool()
     kept.expect()
     async with asyncio.timeout(10):
         while (taken := kept.take()) is None:

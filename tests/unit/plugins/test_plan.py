@@ -11,10 +11,10 @@ from api.errors import InvalidArgument
 from tests.unit.plugins.test_config import IN_THE_WILD, LEAST, read
 from worker.engine.plugins.instance import DELAY_MAX_S, FIRST_DELAY_S, delay_s
 from worker.engine.plugins.model import Overrides, PluginRecord
-from worker.engine.plugins.plan import Place, build
+from worker.engine.plugins.plan import PluginPaths, build
 from worker.engine.runtime.host import DeviceNode, Host
 
-PLACE = Place(Path("/lib/plugins/installed/p1"), Path("/run/plugins/p1"))
+PLACE = PluginPaths(Path("/lib/plugins/installed/p1"), Path("/run/plugins/p1"))
 RECORD = PluginRecord(id="f" * 64, name="vendor/ssh", tag="latest", artifact="sha256:x")
 
 

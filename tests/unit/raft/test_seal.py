@@ -11,7 +11,7 @@ import pytest
 from raft.core.membership import Membership, decode, encode
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored, first_member
 from raft.errors import StorageCorrupt
-from raft.recovery import found_anew
+from raft.recovery import force_new_cluster
 from raft.storage.encryption import KEY_BYTES, KeyRing
 from raft.storage.sqlite import SqliteStorage
 
@@ -97,7 +97,7 @@ def test_a_log_begun_anew_has_one_voter_and_everything_it_had(tmp_path: Path, by
     storage.save(HardState(term=5, vote=8, commit=1), None, entries)
     if by_snapshot:
         storage.save_snapshot(Snapshot(index=1, term=4, membership=three, data=b"state"), 1, 4)
-    found_anew(storage, "d:1")
+    force_new_cluster(storage, "d:1")
     stored = storage.load()
     assert stored.hard_state == HardState(term=6, vote=7, commit=3)
     assert stored.entries[-2] == entries[1]
@@ -110,5 +110,5 @@ def test_a_log_begun_anew_has_one_voter_and_everything_it_had(tmp_path: Path, by
 def test_nothing_begins_anew_without_a_log(tmp_path: Path) -> None:
     storage = SqliteStorage(tmp_path / "raft.db")
     with pytest.raises(StorageCorrupt, match="no raft log"):
-        found_anew(storage, "a:1")
+        force_new_cluster(storage, "a:1")
     storage.close()

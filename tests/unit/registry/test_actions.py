@@ -103,7 +103,7 @@ async def test_a_service_in_trouble(
     host: Host, registries: Registries, service: tuple[ActionsService, str], stack: AsyncExitStack, status: int
 ) -> None:
     state, address = service
-    state.trouble = status
+    state.problem = status
     with pytest.raises(Upstream, match=f"status {status}") as refused:
         await CacheImporter(registries).from_github_actions(settings(address), stack)
     assert len(state.calls) == (5 if status == 503 else 1)

@@ -95,7 +95,7 @@ async def test_a_registry_may_take_its_time_to_store(
 ) -> None:
     await load(images, two_layers(), f"{registry.host}/app:v1")
     registry.storing_s = 0.5
-    impatient = Registries(host.store, RegistryConfig(answer_s=0.2, attempts=1))
+    impatient = Registries(host.store, RegistryConfig(response_s=0.2, attempts=1))
     await impatient.push(f"{registry.host}/app", "v1", None, lambda _message: None)
     assert ("app", "v1") in registry.manifests
 

@@ -71,7 +71,7 @@ def test_modules_named_in_strings_exist():
 def test_commands_and_the_entry_point_exist():
     entry_point = tomllib.loads((source.ROOT / "pyproject.toml").read_text())["project"]["scripts"]["shoald"]
     assert entry_point == "daemon.main:main", "installed `shoald` scripts import this"
-    for target in (entry_point, *(f"daemon.commands.{command.place}" for command in COMMANDS.values())):
+    for target in (entry_point, *(f"daemon.commands.{command.entry_point}" for command in COMMANDS.values())):
         module, _, function = target.partition(":")
         assert callable(getattr(import_module(module), function))
 

@@ -16,9 +16,9 @@ from api.types.container import ContainerConfig, CreateBody
 from api.types.disk import CacheRecord
 from api.wire.pruning import Pruning
 from base.clock import Clock, parse_time
-from base.histogram import LONG_S, Durations
+from base.histogram import LONG_S, DurationHistogram
 from worker.engine.builder.cache import chosen, over, steps
-from worker.engine.builder.cancel import Running
+from worker.engine.builder.cancel import RunningBuilds
 from worker.engine.builder.classic import classic_build
 from worker.engine.builder.client import Client
 from worker.engine.builder.dockerfile.instructions import apply_changes
@@ -85,8 +85,8 @@ class Builder:
         self._containers = containers
         self._events = events
         self._clock = clock
-        self._running = Running()
-        self.builds = Durations(LONG_S)
+        self._running = RunningBuilds()
+        self.builds = DurationHistogram(LONG_S)
         disk = store.disk
         self._committer = Committer(store, clock, version)
         self._tools = Tools(
@@ -115,7 +115,7 @@ class Builder:
             return await classic_build(self._tools, request, body, report)
 
     def cancel(self, build_id: str) -> None:
-        """See `Running.cancel`."""
+        """See `RunningBuilds.cancel`."""
         self._running.cancel(build_id)
 
     async def prune(

@@ -75,7 +75,7 @@ def chosen(record: CacheRecord, filters: Mapping[str, Sequence[str]]) -> bool:
     texts = {"id": record.id, "parent": record.parent, "type": record.type, "description": record.description}
     flags = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
     for name, values in filters.items():
-        if name in flags and flags[name] not in [_truth(name, value) for value in values or ["true"]]:
+        if name in flags and flags[name] not in [_parse_bool(name, value) for value in values or ["true"]]:
             return False
         if name == "id" and not any(value in record.id for value in values):
             return False  # a prefix is enough, because clients show shortened ids
@@ -100,7 +100,7 @@ def over(records: Collection[CacheRecord], limits: CacheLimits, free: int) -> li
     return going
 
 
-def _truth(name: str, value: str) -> bool:
+def _parse_bool(name: str, value: str) -> bool:
     if value.lower() not in ("true", "1", "false", "0"):
         raise InvalidArgument(f"invalid filter '{name}={value}'")
     return value.lower() in ("true", "1")

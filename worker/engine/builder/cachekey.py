@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from base.text import whole
-from worker.engine.builder.dockerfile.mountflags import DEFAULT_AGENT, MountWish
+from worker.engine.builder.dockerfile.mountflags import DEFAULT_AGENT, MountRequest
 from worker.engine.images.platforms import Platform
 from worker.engine.remotecache.chains import CONTENT, Key, Link, digest_of
 
@@ -28,7 +28,7 @@ _COPY = (
     "createDestPath", "allowWildcard", "allowEmptyWildcard", "timestamp", "modeStr",
 )  # fmt: skip
 """The order of a copy's fields."""
-_HANDED = {"secret": (1, "secretOpt"), "ssh": (2, "SSHOpt")}
+_SECRET_KINDS = {"secret": (1, "secretOpt"), "ssh": (2, "SSHOpt")}
 """Mounts of what the client hands over. BuildKit's keys don't cover its content, and so don't those of this engine."""
 _ESCAPED = {each: f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 
@@ -86,7 +86,7 @@ def run(
     config: Mapping[str, Any],
     platform: Platform,
     network: str = "",
-    mounts: Sequence[MountWish] = (),
+    mounts: Sequence[MountRequest] = (),
     mounted: Mapping[str, Copied] | None = None,
 ) -> Files:
     """The files after a RUN.
@@ -99,12 +99,14 @@ def run(
         return UNKNOWN
     inputs = [[Link(key, _ALL) for key in files.keys]]
     inputs += [_links(each, _selector([absolute(path) for path in each.sources])) for each in (mounted or {}).values()]
-    places = {origin: number for number, origin in enumerate(mounted or {}, 1)}
-    described = [_mount(wish, places) for wish in in_order(mounts) if wish.target]
-    secrets = [_filled({"ID": wish.id, "name": wish.env, "optional": not wish.required}) for wish in mounts if wish.env]
+    positions = {origin: number for number, origin in enumerate(mounted or {}, 1)}
+    described = [_mount(mount, positions) for mount in in_order(mounts) if mount.target]
+    secrets = [
+        _filled({"ID": mount.id, "name": mount.env, "optional": not mount.required}) for mount in mounts if mount.env
+    ]
     if not all(described) or not all(inputs) or _same(inputs):
         return UNKNOWN
-    agents = [wish.target for wish in mounts if wish.kind == "ssh"]
+    agents = [mount.target for mount in mounts if mount.kind == "ssh"]
     if agents and "SSH_AUTH_SOCK" not in env:
         env = {**env, "SSH_AUTH_SOCK": agents[0]}
     meta = {
@@ -129,35 +131,38 @@ def run(
     return _made(_json(about), inputs)
 
 
-def in_order(mounts: Sequence[MountWish]) -> list[MountWish]:
+def in_order(mounts: Sequence[MountRequest]) -> list[MountRequest]:
     """Mounts as BuildKit orders them."""
-    return sorted(mounts, key=lambda wish: (_HANDED[wish.kind][0], "") if wish.kind in _HANDED else (0, wish.target))
+    return sorted(
+        mounts,
+        key=lambda mount: (_SECRET_KINDS[mount.kind][0], "") if mount.kind in _SECRET_KINDS else (0, mount.target),
+    )
 
 
-def _mount(wish: MountWish, places: Mapping[str, int]) -> dict[str, Any]:
+def _mount(mount: MountRequest, positions: Mapping[str, int]) -> dict[str, Any]:
     """The description of a mount; empty for one that has none here."""
-    about: dict[str, Any] = {"input": _NONE, "dest": wish.target}
-    if wish.kind in _HANDED:
-        kind, name = _HANDED[wish.kind]
+    about: dict[str, Any] = {"input": _NONE, "dest": mount.target}
+    if mount.kind in _SECRET_KINDS:
+        kind, name = _SECRET_KINDS[mount.kind]
         given = {
-            "ID": wish.id if wish.id != DEFAULT_AGENT else "",
-            "uid": wish.uid,
-            "gid": wish.gid,
-            "mode": wish.mode,
-            "optional": not wish.required,
+            "ID": mount.id if mount.id != DEFAULT_AGENT else "",
+            "uid": mount.uid,
+            "gid": mount.gid,
+            "mode": mount.mode,
+            "optional": not mount.required,
         }
         return {**about, "mountType": kind, name: _filled(given)}
     about["output"] = _NONE
-    if wish.kind == "tmpfs":
-        return {**about, "mountType": 4, "TmpfsOpt": _filled({"size": wish.size})}
-    if not wish.writable:
+    if mount.kind == "tmpfs":
+        return {**about, "mountType": 4, "TmpfsOpt": _filled({"size": mount.size})}
+    if not mount.writable:
         about["readonly"] = True
-    if wish.kind == "bind":
-        return _filled({**about, "input": places[wish.origin]})
-    if wish.origin or (wish.mode, wish.uid, wish.gid) != (0o755, 0, 0):
+    if mount.kind == "bind":
+        return _filled({**about, "input": positions[mount.origin]})
+    if mount.origin or (mount.mode, mount.uid, mount.gid) != (0o755, 0, 0):
         return {}
-    usual = wish.id == wish.target and wish.sharing == "shared"
-    return {**about, "mountType": 3, "cacheOpt": {"ID": f"/{wish.target}"} if usual else {}}
+    usual = mount.id == mount.target and mount.sharing == "shared"
+    return {**about, "mountType": 3, "cacheOpt": {"ID": f"/{mount.target}"} if usual else {}}
 
 
 def _links(copied: Copied, selector: str) -> list[Link]:
@@ -205,8 +210,8 @@ def copy(
     look = {"mode": _NONE if not chmod else exact or 0, "modeStr": chmod if exact is None else ""}
     found = {"followSymlink": True, "dirCopyContents": True, "allowWildcard": True, "allowEmptyWildcard": True}
     actions: list[dict[str, Any]] = []
-    places: list[list[int]] = []
-    for place, each in enumerate(copied, len(inputs) - len(copied)):
+    positions: list[list[int]] = []
+    for position, each in enumerate(copied, len(inputs) - len(copied)):
         for source in each.sources:
             about: dict[str, Any] = {
                 "src": posixpath.basename(absolute(source)) or "/",
@@ -218,9 +223,9 @@ def copy(
                 **({} if each.plain else {**found, "attemptUnpackDockerCompatibility": unpack}),
             }
             actions.append({name: about[name] for name in _COPY if name in about})
-            places.append([len(inputs) + len(places) - 1 if places else below, place, _NONE])
-    places[-1][-1] = 0
-    return _made(_file_operation(actions, places), inputs)
+            positions.append([len(inputs) + len(positions) - 1 if positions else below, position, _NONE])
+    positions[-1][-1] = 0
+    return _made(_file_operation(actions, positions), inputs)
 
 
 def _selector(paths: Sequence[str]) -> str:
@@ -258,16 +263,16 @@ def _owner(text: str, below: int) -> dict[str, Any] | None:
     return found
 
 
-def _file_operation(actions: Sequence[Mapping[str, Any]], places: Sequence[Sequence[int]]) -> bytes:
-    """`places`: numbers of the input, the second input and the output of each action. Inputs of later actions are
+def _file_operation(actions: Sequence[Mapping[str, Any]], positions: Sequence[Sequence[int]]) -> bytes:
+    """`positions`: numbers of the input, the second input and the output of each action. Inputs of later actions are
     counted on."""
     usual = all(
-        (first == 0 if number == 0 else first == len(places) + number - 1) and second in (_NONE, 1)
-        for number, (first, second, _output) in enumerate(places)
+        (first == 0 if number == 0 else first == len(positions) + number - 1) and second in (_NONE, 1)
+        for number, (first, second, _output) in enumerate(positions)
     )
     encoded = [base64.b64encode(_json(_filled(action))).decode() for action in actions]
     about: dict[str, Any] = {"Type": "buildkit.file.v0", "Actions": encoded}
-    return _json(about if usual else {**about, "indexes": places})
+    return _json(about if usual else {**about, "indexes": positions})
 
 
 def _filled(about: Mapping[str, Any]) -> dict[str, Any]:

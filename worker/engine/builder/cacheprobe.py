@@ -16,9 +16,9 @@ from worker.engine.builder.dockerfile.evaluate import Config, State, evaluate, j
 from worker.engine.builder.dockerfile.parser import Instruction
 from worker.engine.builder.dockerfile.stages import Stage, find, own_platform
 from worker.engine.builder.job import Job
-from worker.engine.builder.progress import Teller
+from worker.engine.builder.progress import Reporter
 from worker.engine.builder.steps import copystep, runstep
-from worker.engine.builder.steps.layers import Layering
+from worker.engine.builder.steps.layers import LayerBuilder
 from worker.engine.images import reference as references
 from worker.engine.images.config import defaults
 from worker.engine.images.layers import chain_ids
@@ -31,15 +31,15 @@ class _Unforeseen(Exception):
     """Only the build of the stage will tell."""
 
 
-class Foresight:
+class CacheProbe:
     """Looks ahead for one stage."""
 
     def __init__(self, job: Job) -> None:
         self._job = job
-        self._stages: dict[int, Layering] = {}
+        self._stages: dict[int, LayerBuilder] = {}
         self._looking = asyncio.Lock()
 
-    async def after(self, layers: Layering, instruction: Instruction, index: int) -> Files:
+    async def after(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
         """The keys of the files after a COPY from a stage that need not be built. `index`: of the stage with the COPY,
         which `layers` has so far."""
         name, job = instruction.flags.get("from", ""), self._job
@@ -51,27 +51,27 @@ class Foresight:
         except (_Unforeseen, ShoalError, OSError):  # the build of the stage will say what is wrong
             return UNKNOWN
 
-    async def _origin(self, name: str, index: int, layers: Layering) -> Files:
+    async def _origin(self, name: str, index: int, layers: LayerBuilder) -> Files:
         """The files that a step takes from a stage or image."""
         job = self._job
         if job.contexts.find(name, layers.platform) is not None:
             raise _Unforeseen
         stage = find(job.plan.stages[:index], name)
         return (
-            (await self._stage(stage, layers.teller)).files
+            (await self._stage(stage, layers.reporter)).files
             if stage is not None
             else (await self._image(name, layers))[1]
         )
 
-    async def _stage(self, stage: Stage, teller: Teller) -> Layering:
+    async def _stage(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
         if stage.index not in self._stages:
-            self._stages[stage.index] = await self._look(stage, teller)
+            self._stages[stage.index] = await self._look(stage, reporter)
         return self._stages[stage.index]
 
-    async def _look(self, stage: Stage, teller: Teller) -> Layering:
+    async def _look(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
         job = self._job
         state = State(defaults(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=True)
-        layers = Layering(job, state, teller, _nowhere, cached=False)
+        layers = LayerBuilder(job, state, reporter, _nowhere, cached=False)
         config = await self._base(stage, layers)
         if config.get("OnBuild"):
             raise _Unforeseen
@@ -82,7 +82,7 @@ class Foresight:
                 raise _Unforeseen
         return layers
 
-    async def _base(self, stage: Stage, layers: Layering) -> Config:
+    async def _base(self, stage: Stage, layers: LayerBuilder) -> Config:
         """Take the files of the base; returns its settings."""
         job, state = self._job, layers.state
         platform = wanted_platform(own_platform(stage, job.arguments) or job.request.platform)
@@ -92,7 +92,7 @@ class Foresight:
             raise _Unforeseen
         below = find(job.plan.stages[: stage.index], name, by_name_only=True)
         if below is not None:
-            other = await self._stage(below, layers.teller)
+            other = await self._stage(below, layers.reporter)
             state.args, state.order = job.arguments.for_stage(other.state.args), dict(other.state.order)
             layers.files = other.files
             return other.state.config
@@ -102,7 +102,7 @@ class Foresight:
         config, layers.files = await self._image(name, layers)
         return config
 
-    async def _image(self, name: str, layers: Layering) -> tuple[Config, Files]:
+    async def _image(self, name: str, layers: LayerBuilder) -> tuple[Config, Files]:
         """The settings and files of an image, which may be in a registry alone."""
         tools, platform = self._job.tools, layers.platform or HOST
         if not self._job.request.pull:
@@ -114,7 +114,7 @@ class Foresight:
         chains = chain_ids(image.rootfs.diff_ids)
         return image.config or {}, base_image(chains[-1] if chains else "", [digest], platform.usual)
 
-    async def _step(self, layers: Layering, instruction: Instruction, index: int) -> Files:
+    async def _step(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
         state = layers.state
         if instruction.name == "RUN":
             return await runstep.foreseen(layers, instruction, lambda name: self._origin(name, index, layers))

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from api.errors import Cancelled, Conflict
 
 
-class Running:
+class RunningBuilds:
     """The tasks of named builds."""
 
     def __init__(self) -> None:

@@ -21,7 +21,7 @@ from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
 from worker.engine.builder.dockerfile.parser import parse
 from worker.engine.builder.dockerfile.stages import plan
 from worker.engine.builder.job import Job, Tools, login_for
-from worker.engine.builder.progress import TextTeller
+from worker.engine.builder.progress import TextReporter
 from worker.engine.builder.stagegraph import build, declare_arguments
 from worker.engine.builder.steps.runner import CommandFailed, Runner
 from worker.engine.images import reference as references
@@ -75,7 +75,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
     progress = shown.append if request.quiet else report
     try:
         async with open_context(
-            request.places.get(CONTEXT, ""), body, request.dockerfile, tools.workspace, tools.disk
+            request.locations.get(CONTEXT, ""), body, request.dockerfile, tools.workspace, tools.disk
         ) as context, tools.store.ingest() as pins:  # fmt: skip
             image = await _build(tools, request, context, pins, progress)
             for tag in tags:
@@ -111,10 +111,10 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
             pins=pins,
             sources=_sources(tools, request.cache_from),
         )
-        teller = TextTeller(report, todo.total, aux=request.aux)
+        reporter = TextReporter(report, todo.total, aux=request.aux)
         try:
-            declare_arguments(job.arguments, todo, teller)
-            last = await build(job, todo.stages, lambda _: teller, at_once=False)
+            declare_arguments(job.arguments, todo, reporter)
+            last = await build(job, todo.stages, lambda _: reporter, at_once=False)
         except BuildFailed as error:
             raise error.__cause__ or error  # noqa: B904 - the classic output does not name the lines of the Dockerfile
     image = last.state.image
@@ -122,8 +122,8 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
         raise InvalidArgument("No image was generated. Is your Dockerfile empty?")
     unused = job.arguments.unused()
     if unused:
-        teller.note(f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n")
-    teller.note(f"Successfully built {short_id(image)}\n")
+        reporter.note(f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n")
+    reporter.note(f"Successfully built {short_id(image)}\n")
     return image
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Protocol
 
 from api.types.auth import AuthConfig
-from worker.engine.registry.interfaces import Shelf
-from worker.engine.remotecache.manifest import Noted
+from worker.engine.registry.interfaces import ContentStore
+from worker.engine.remotecache.manifest import InlineCache
 
 
 class Step(Protocol):
@@ -33,7 +33,7 @@ class Step(Protocol):
     def failed(self, error: str) -> None: ...
 
 
-class Asked(Protocol):
+class ClientRequests(Protocol):
     """A client, as both kinds of builds ask him during the build."""
 
     def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
@@ -62,17 +62,17 @@ class Asked(Protocol):
     async def login(self, registry: str) -> AuthConfig | None: ...
 
 
-class Client(Asked, Protocol):
+class Client(ClientRequests, Protocol):
     """The client of one build by BuildKit's protocol."""
 
-    noted: Noted | None
+    noted: InlineCache | None
     """Takes the steps of the build for the caches that the client wants; None if he wants none."""
 
-    def caches(self, directory: str) -> Shelf:
+    def caches(self, directory: str) -> ContentStore:
         """A directory with build caches."""
         ...
 
-    def layout(self, directory: str) -> Shelf:
+    def layout(self, directory: str) -> ContentStore:
         """A directory with images."""
         ...
 

@@ -16,7 +16,7 @@ import msgspec
 from api.errors import InvalidArgument, ShoalError
 from api.types.build import CONTEXT
 from base.offload import Pool
-from worker.engine.builder.client import Asked
+from worker.engine.builder.client import ClientRequests
 from worker.engine.builder.context import IGNORE_FILE, read_text_file
 from worker.engine.builder.dockerfile.globs import patterns_of
 from worker.engine.images import reference as references
@@ -47,7 +47,7 @@ class Contexts:
 
     def __init__(
         self,
-        client: Asked,
+        client: ClientRequests,
         stack: contextlib.AsyncExitStack,
         disk: Pool,
         *,
@@ -103,7 +103,7 @@ class Contexts:
         return patterns_of(text)
 
 
-async def ignore_file(client: Asked, disk: Pool, name: str = CONTEXT) -> str:
+async def ignore_file(client: ClientRequests, disk: Pool, name: str = CONTEXT) -> str:
     """The .dockerignore of a directory of the client's; "" without a file. Raises NotFound."""
     async with client.directory(name, only=[IGNORE_FILE]) as files:
         return await disk.run(read_text_file, files, IGNORE_FILE) or ""

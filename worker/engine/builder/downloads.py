@@ -15,7 +15,7 @@ from yarl import URL
 from api.errors import InvalidArgument, Upstream
 from base.offload import Pool
 from base.tlsclient import system_context
-from worker.engine.files.freespace import Room
+from worker.engine.files.freespace import FreeSpace
 from worker.engine.registry.proxies import ProxiedRequest
 from worker.engine.registry.responses import no_connection
 from worker.engine.registry.urls import exact
@@ -47,10 +47,10 @@ async def download(address: str, target: Path, disk: Pool, wait_s: float = 60) -
         if response.status >= 400:
             raise Upstream(f'Get "{address}": {response.status} {response.reason}')
         with open(target, "xb") as file:
-            room = Room(file.fileno())
+            free_space = FreeSpace(file.fileno())
 
             def append(data: bytes) -> None:
-                room.take(len(data))
+                free_space.take(len(data))
                 file.write(data)
 
             async for data in response.content.iter_chunked(_CHUNK):
@@ -87,11 +87,11 @@ def _reason(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def _name(asked: URL, response: aiohttp.ClientResponse) -> str:
+def _name(requested: URL, response: aiohttp.ClientResponse) -> str:
     """The name in the requested address. Without one, the server's name, or that of the address after redirects."""
     disposition = response.content_disposition
     said = (disposition.filename or "") if disposition is not None else ""
-    for text in (asked.path, said, response.url.path):
+    for text in (requested.path, said, response.url.path):
         name = posixpath.basename(text)
         if name not in ("", ".", "..") and "\0" not in name:
             return name

@@ -106,12 +106,12 @@ async def _fetch(source: GitSource, target: Path, more: Mapping[str, str], *, ke
 
 def inside(files: Path, directory: str) -> Path:
     """A directory of a repository, by a path without links. Raises InvalidArgument."""
-    place = files
+    path = files
     for part in [part for part in directory.split("/") if part and part != "."]:
-        place = place / part
-        if part == ".." or place.is_symlink() or not place.is_dir():
+        path = path / part
+        if part == ".." or path.is_symlink() or not path.is_dir():
             raise InvalidArgument(f"invalid context directory in the repository: {directory}")
-    return place
+    return path
 
 
 async def _run(git: str, directory: Path, *args: str, more: Mapping[str, str] | None = None) -> str:

@@ -8,10 +8,10 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.auth import AuthConfig
-from api.types.build import BuildFailed, BuildRequest, Taken
+from api.types.build import BuildFailed, BuildInputs, BuildRequest
 from base.locks import KeyedLocks
 from base.offload import Pool
-from worker.engine.builder.client import Asked
+from worker.engine.builder.client import ClientRequests
 from worker.engine.builder.contexts import Contexts
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.lint import Checks, Finding
@@ -28,7 +28,7 @@ from worker.engine.images.reference import DEFAULT_DOMAIN
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
-from worker.engine.remotecache.manifest import KnownSteps, Noted
+from worker.engine.remotecache.manifest import InlineCache, KnownSteps
 
 
 class Tools(msgspec.Struct, frozen=True):
@@ -55,7 +55,7 @@ class Job(msgspec.Struct):
     request: BuildRequest
     arguments: BuildArguments
     contexts: Contexts
-    client: Asked
+    client: ClientRequests
     runner: Runner
     pins: Ingestion
     """Keeps the layers of every image below the build until the build ends."""
@@ -63,7 +63,7 @@ class Job(msgspec.Struct):
     """Images named as cache."""
     caches: Sequence[KnownSteps] = ()
     """Caches whose steps are found by keys."""
-    noted: Noted | None = None
+    noted: InlineCache | None = None
     """The steps that have keys; None if nobody will export a cache."""
     checks: Checks = msgspec.field(default_factory=Checks)
     classic: bool = True
@@ -78,7 +78,7 @@ class Job(msgspec.Struct):
 
     stages: list[str] = msgspec.field(default_factory=list)
     """The images of stages, with several platforms of all."""
-    taken: Taken = msgspec.field(default_factory=Taken)
+    taken: BuildInputs = msgspec.field(default_factory=BuildInputs)
 
     @property
     def skips_stages(self) -> bool:
@@ -112,7 +112,7 @@ class Job(msgspec.Struct):
         return await self.tools.registries.fetch(name, login, report, platform)
 
 
-def warn(client: Asked, checks: Checks, findings: Iterable[Finding]) -> None:
+def warn(client: ClientRequests, checks: Checks, findings: Iterable[Finding]) -> None:
     """Warn the author of the Dockerfile. Raises BuildFailed if the Dockerfile declares warnings to be errors."""
     for finding in findings:
         if not checks.wants(finding.rule):

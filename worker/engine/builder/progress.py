@@ -19,7 +19,7 @@ _SHOWN = frozenset({"RUN", "COPY", "ADD", "WORKDIR"})
 _LAYER_IS_HERE = ("Pull complete", "Already exists")
 
 
-class Teller(Protocol):
+class Reporter(Protocol):
     """Reports on one stage. A step ends with `done` or `failed`, or when the next step begins."""
 
     def begin(self, instruction: Instruction, *, trigger: bool = False) -> None: ...
@@ -38,7 +38,7 @@ class Teller(Protocol):
 
     def output(self, data: bytes, *, stderr: bool) -> None: ...
 
-    async def room(self) -> None:
+    async def drain(self) -> None:
         """Wait for a slow client."""
         ...
 
@@ -59,7 +59,7 @@ class Teller(Protocol):
         ...
 
 
-class TextTeller:
+class TextReporter:
     """The classic builder's text: `Step 1/3 : …`, ` ---> id`. All stages share one teller, because they are built one
     after the other."""
 
@@ -89,9 +89,9 @@ class TextTeller:
         text = data.decode("utf-8", "replace")
         self.note(f"{_RED}{text}{_PLAIN}" if stderr else text)
 
-    async def room(self) -> None:
+    async def drain(self) -> None:
         if isinstance(self.report, Feed):
-            await self.report.room()
+            await self.report.drain()
 
     def making(self) -> None:
         return
@@ -111,14 +111,14 @@ class TextTeller:
             self.report({"aux": {"ID": image}})
 
 
-class Place(msgspec.Struct, frozen=True):
+class StagePosition(msgspec.Struct, frozen=True):
     """Where a stage stands in a build for several platforms."""
 
     platform: Platform
     """The stage's own."""
     target: Platform
     """That of the image which needs the stage."""
-    told: set[str]
+    reported: set[str]
     """Titles of steps that the client was told of, common to all platforms."""
 
     def __str__(self) -> str:
@@ -130,19 +130,19 @@ class Place(msgspec.Struct, frozen=True):
         return f"{self}->{'/'.join(filter(None, self.target[1:]))}" if self.target != self.platform else str(self)
 
 
-class StepTeller:
+class StepReporter:
     """Steps of a `Client`.
 
     With several platforms, a step that was told of for another platform is shown again only if it does its work again.
     """
 
     def __init__(
-        self, client: Client, name: str, instructions: Sequence[Instruction], place: Place | None = None
+        self, client: Client, name: str, instructions: Sequence[Instruction], position: StagePosition | None = None
     ) -> None:
         """`name`: the stage's name; "" if there is only one stage."""
         self._client = client
-        self._place = place
-        self._where = f"{place} " if place is not None else ""
+        self._position = position
+        self._where = f"{position} " if position is not None else ""
         self._known = ""
         self._name = f"{name} " if name else ""
         self._total = sum(each.name in _SHOWN for each in instructions)
@@ -152,8 +152,8 @@ class StepTeller:
 
     def begin(self, instruction: Instruction, *, trigger: bool = False) -> None:
         self.done("")
-        if self._place is not None and instruction.name == "ARG" and "TARGET" in instruction.text:
-            self._where = f"{self._place.towards} "
+        if self._position is not None and instruction.name == "ARG" and "TARGET" in instruction.text:
+            self._where = f"{self._position.towards} "
         if instruction.name not in _SHOWN:
             return
         if trigger:
@@ -164,11 +164,11 @@ class StepTeller:
 
     def _open(self, number: str, text: str) -> None:
         title = f"[{self._where}{self._name}{number}] {text}"
-        if self._place is not None and title in self._place.told:
+        if self._position is not None and title in self._position.reported:
             self._known = title
             return
-        if self._place is not None:
-            self._place.told.add(title)
+        if self._position is not None:
+            self._position.reported.add(title)
         self._show(title)
 
     def _show(self, title: str) -> None:
@@ -193,7 +193,7 @@ class StepTeller:
         if self._step is not None:
             self._step.output(data, stderr=stderr)
 
-    async def room(self) -> None:
+    async def drain(self) -> None:
         return
 
     def making(self) -> None:

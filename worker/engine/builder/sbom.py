@@ -48,7 +48,7 @@ class _Listener:
     def output(self, data: bytes, *, stderr: bool) -> None:
         self._step.output(data, stderr=stderr)
 
-    async def room(self) -> None:
+    async def drain(self) -> None:
         return
 
 

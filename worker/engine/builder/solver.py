@@ -29,7 +29,7 @@ from worker.engine.builder.dockerfile.lint import checks_of, lint
 from worker.engine.builder.dockerfile.parser import BadLine, parse
 from worker.engine.builder.dockerfile.stages import Plan, Stage, own_platform, plan
 from worker.engine.builder.job import Job, Tools, warn
-from worker.engine.builder.progress import Place, StepTeller
+from worker.engine.builder.progress import StagePosition, StepReporter
 from worker.engine.builder.sbom import scan
 from worker.engine.builder.stage import StageBuild
 from worker.engine.builder.stagegraph import build, declare_arguments
@@ -86,7 +86,7 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
             for image in sources.images:
                 pins.pin(image)
             images = await _build(job, parts, client)
-        told = await scan(job, client, images) if request.scanner else {}
+        attestations = await scan(job, client, images) if request.scanner else {}
     declared = {word.partition("=")[0] for step in parsed.instructions if step.name == "ARG" for word in step.args}
     if request.scanner and any(name.startswith("BUILDKIT_SBOM_SCAN_") for name in (*declared, *request.build_args)):
         client.warn("BUILDKIT_SBOM_SCAN_STAGE and _CONTEXT are not offered: only the result was scanned")
@@ -97,7 +97,7 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
     built = Built(images[0])
     if request.platforms:
         built = for_platforms({part.request.platform: image for part, image in zip(parts, images, strict=True)})
-    return replace(built, stages=job.stages, taken=job.taken, attestations=told)
+    return replace(built, stages=job.stages, taken=job.taken, attestations=attestations)
 
 
 def for_platforms(images: Mapping[str, str]) -> Built:
@@ -140,16 +140,16 @@ def _part(todo: Plan, request: BuildRequest) -> _Part:
 async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
     """Build for all platforms at once; returns the images."""
     if len(parts) == 1 and not job.request.platforms:
-        last = await build(job, parts[0].stages, lambda stage: _teller(client, job, stage), at_once=True)
+        last = await build(job, parts[0].stages, lambda stage: _reporter(client, job, stage), at_once=True)
         return [await _dated(job, last)]
-    told: set[str] = set()
+    attestations: set[str] = set()
     made: dict[str, str] = {}
     quiet = replace(job.checks, skipped=frozenset({"all"}))
 
     async def one(number: int, part: _Part) -> str:
         checks = quiet if number else job.checks  # the platforms share their warnings
         own = replace(job, request=part.request, arguments=part.arguments, made=made, checks=checks)
-        last = await build(own, part.stages, lambda stage: _teller(client, own, stage, told), at_once=True)
+        last = await build(own, part.stages, lambda stage: _reporter(client, own, stage, attestations), at_once=True)
         return await _dated(own, last)
 
     try:
@@ -206,15 +206,15 @@ async def _dockerfile(tools: Tools, request: BuildRequest, client: Client) -> tu
         return text, await tools.disk.run(read_text_file, files, path + IGNORE_FILE)
 
 
-def _teller(client: Client, job: Job, stage: Stage, told: set[str] | None = None) -> StepTeller:
-    """`told`: see `Place`; None for a build for one platform."""
+def _reporter(client: Client, job: Job, stage: Stage, attestations: set[str] | None = None) -> StepReporter:
+    """`attestations`: see `StagePosition`; None for a build for one platform."""
     name = stage.name or (f"stage-{stage.index}" if len(job.plan.stages) > 1 else "")
-    if told is None:
-        return StepTeller(client, name, stage.steps)
+    if attestations is None:
+        return StepReporter(client, name, stage.steps)
     target = own = parse_platform(job.request.platform)
     with contextlib.suppress(InvalidArgument):  # the stage itself will say so
         own = (wanted_platform(own_platform(stage, job.arguments)) or target).usual
-    return StepTeller(client, name, stage.steps, Place(own, target, told))
+    return StepReporter(client, name, stage.steps, StagePosition(own, target, attestations))
 
 
 class _Sources:
@@ -259,8 +259,8 @@ class _Sources:
         """Bring an image from a directory of the client's; returns its id."""
         directory, _, digest = address.removeprefix(LAYOUT).partition("@")
         before = set(self._tools.store.index.images)
-        shelf = client.layout(directory.partition(":")[0])
-        image = await self._tools.registries.read_image(shelf, digest, platform, report)
+        content_store = client.layout(directory.partition(":")[0])
+        image = await self._tools.registries.read_image(content_store, digest, platform, report)
         self._brought.update({image} - before)
         return image
 

@@ -12,19 +12,19 @@ from base.ids import short_id
 from base.text import whole
 from worker.engine.builder import cachekey
 from worker.engine.builder.cachekey import Files
-from worker.engine.builder.cacheprobe import SCRATCH, Foresight
+from worker.engine.builder.cacheprobe import SCRATCH, CacheProbe
 from worker.engine.builder.dockerfile import shell
 from worker.engine.builder.dockerfile.dependencies import origins_of
 from worker.engine.builder.dockerfile.evaluate import NOP, State, evaluate, join
 from worker.engine.builder.dockerfile.lint import Finding, other_platform, undeclared
 from worker.engine.builder.dockerfile.parser import BadLine, Instruction, parse_trigger
 from worker.engine.builder.dockerfile.stages import Stage, find, own_platform
-from worker.engine.builder.dockerfile.validate import look_ahead
+from worker.engine.builder.dockerfile.validate import validate_stage
 from worker.engine.builder.job import Job, warn
-from worker.engine.builder.progress import Teller
+from worker.engine.builder.progress import Reporter
 from worker.engine.builder.steps import copystep, runstep, sources
-from worker.engine.builder.steps.fileattrs import Look
-from worker.engine.builder.steps.layers import Layering, opened
+from worker.engine.builder.steps.fileattrs import FileAttrs
+from worker.engine.builder.steps.layers import LayerBuilder, opened
 from worker.engine.builder.steps.runner import CommandFailed
 from worker.engine.images.config import defaults
 from worker.engine.images.model import platform_of
@@ -39,22 +39,22 @@ class StageBuild:
         self,
         job: Job,
         stage: Stage,
-        teller: Teller,
+        reporter: Reporter,
         built: Callable[[Stage], Awaitable[StageBuild]],
         begin: Callable[[Stage], object],
     ) -> None:
         """`built`: builds an earlier stage, unless that is done. `begin`: only begins with it."""
         self._job = job
         self._stage = stage
-        self._teller = teller
+        self._reporter = reporter
         self._built = built
         self._begin_stage = begin
         self.state = State(defaults(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=not job.classic)
         cached = not job.request.no_cache and stage.name not in job.request.no_cache_stages
-        self._layers = Layering(job, self.state, teller, self._image_of, cached=cached)
+        self._layers = LayerBuilder(job, self.state, reporter, self._image_of, cached=cached)
         self.older = 0
         """So many entries of the result's history are those of the base image."""
-        self._foresight = Foresight(job) if cached and job.skips_stages else None
+        self._cache_probe = CacheProbe(job) if cached and job.skips_stages else None
 
     @property
     def files(self) -> Files:
@@ -64,48 +64,48 @@ class StageBuild:
     async def run(self) -> StageBuild:
         """Build the stage. Raises BuildFailed, whose cause is the error of the step."""
         with self._blaming(self._stage.start):
-            self._teller.begin(self._stage.start)
+            self._reporter.begin(self._stage.start)
             triggers = await self._begin()
         if not self._job.classic:
-            self._look_ahead([*triggers, *self._stage.steps])
+            self._validate_stage([*triggers, *self._stage.steps])
         for instruction in triggers:
             with self._blaming(self._stage.start):
-                self._teller.begin(instruction, trigger=True)
+                self._reporter.begin(instruction, trigger=True)
                 self._layers.triggered = True
                 await self._step(instruction)
-                self._teller.done("")
+                self._reporter.done("")
         self._layers.triggered = False
         if self.state.image:
-            self._teller.note(f" ---> {short_id(self.state.image)}\n")
+            self._reporter.note(f" ---> {short_id(self.state.image)}\n")
         for number, instruction in enumerate(self._stage.steps):
             with self._blaming(instruction):
                 if not await self._skipped(instruction):
                     self._begin_origins(self._stage.steps[number:])
                     for name in origins_of(instruction):  # a step starts after the stages that it copies from
                         await self._stage_of(name)
-                    self._teller.begin(instruction)
+                    self._reporter.begin(instruction)
                     await self._step(instruction)
-                self._teller.done(self.state.image)
+                self._reporter.done(self.state.image)
         if not self.state.image and not self._job.classic:
             await self._make_nothing()
-        self._teller.built(self.state.image)
+        self._reporter.built(self.state.image)
         return self
 
     async def _skipped(self, instruction: Instruction) -> bool:
         """Take the files of a COPY from a cache, if that spares the build of another stage."""
-        if self._foresight is None or self._layers.made or instruction.name != "COPY":
+        if self._cache_probe is None or self._layers.made or instruction.name != "COPY":
             return False
-        files = await self._foresight.after(self._layers, instruction, self._stage.index)
+        files = await self._cache_probe.after(self._layers, instruction, self._stage.index)
         image = await self._layers.foreseen(files) if files.known else None
         if image is None:
             return False
-        self._teller.begin(instruction)
+        self._reporter.begin(instruction)
         self._layers.take(image, files)
         return True
 
     def _begin_origins(self, steps: Sequence[Instruction]) -> None:
         """Begin with the stages that the steps need, unless a cache may still spare them."""
-        if self._foresight is not None and not self._layers.made and not origins_of(steps[0]):
+        if self._cache_probe is not None and not self._layers.made and not origins_of(steps[0]):
             return
         for name in [name for step in steps for name in origins_of(step)]:
             stage = find(self._job.plan.stages[: self._stage.index], name)
@@ -119,11 +119,13 @@ class StageBuild:
             if not done:
                 await self._layers.commit(command)
 
-    def _look_ahead(self, steps: Sequence[Instruction]) -> None:
+    def _validate_stage(self, steps: Sequence[Instruction]) -> None:
         """Warn of the steps. Raises BuildFailed for one that can't be done."""
         stages, named = self._job.plan.stages, self._job.contexts.find
         try:
-            self._warn(look_ahead(steps, self.state, stages, self._stage.index, lambda name: named(name) is not None))
+            self._warn(
+                validate_stage(steps, self.state, stages, self._stage.index, lambda name: named(name) is not None)
+            )
         except BadLine as error:
             raise BuildFailed(error.message, error.line, error.last) from error
 
@@ -136,19 +138,19 @@ class StageBuild:
         try:
             yield
         except BuildFailed:
-            self._teller.failed("an earlier stage failed")
+            self._reporter.failed("an earlier stage failed")
             raise
         except ShoalError as error:
             text = error.message
             if isinstance(error, CommandFailed):
                 text = f'process "{error.command}" did not complete successfully: exit code: {error.code}'
-            self._teller.failed(text)
+            self._reporter.failed(text)
             raise BuildFailed(text, instruction.line, instruction.last) from error
         except asyncio.CancelledError:
-            self._teller.failed("context canceled")
+            self._reporter.failed("context canceled")
             raise
         except Exception as error:
-            self._teller.failed(str(error))
+            self._reporter.failed(str(error))
             raise
 
     # --- FROM ---
@@ -183,7 +185,7 @@ class StageBuild:
 
     def _from_scratch(self) -> list[Instruction]:
         self._layers.files = Files(known=self._job.keyed)
-        self._teller.note(" ---> \n")
+        self._reporter.note(" ---> \n")
         self.state.stand_on(self.state.config if self._job.classic else {**self.state.config, "WorkingDir": "/"})
         return []
 
@@ -200,8 +202,8 @@ class StageBuild:
 
     async def _from_image(self, name: str, reference: str) -> list[Instruction]:
         """`name`: as the Dockerfile calls the image."""
-        self._teller.taking(name)
-        base = await self._layers.image(reference, self._teller.pulling, pull=self._job.request.pull)
+        self._reporter.taking(name)
+        base = await self._layers.image(reference, self._reporter.pulling, pull=self._job.request.pull)
         config = self._job.tools.store.index.configs[base.id]
         self.older = len(config.history or [])
         own, wanted = platform_of(config), self._layers.platform
@@ -225,7 +227,7 @@ class StageBuild:
             async with layers.turn(command) as done:
                 if not done:
                     async with layers.root() as root:
-                        await disk.run(copystep.copy_all, root, found, "/", Look())
+                        await disk.run(copystep.copy_all, root, found, "/", FileAttrs())
                         await layers.commit_root(command, root)
         return []
 
@@ -233,14 +235,14 @@ class StageBuild:
         """Stand on the base's layers and configuration; returns the base's triggers, which end with this stage."""
         self._layers.stand_on(base.id)
         self.state.stand_on({**defaults(), **base.config, "OnBuild": None, "Image": base.id})
-        self._teller.done("")
+        self._reporter.done("")
         return self._triggers(list(base.config.get("OnBuild") or []))
 
     def _triggers(self, texts: list[str]) -> list[Instruction]:
         """The base's ONBUILD instructions."""
         if texts:
             plural = "" if len(texts) == 1 else "s"
-            self._teller.note(f"# Executing {len(texts)} build trigger{plural}\n")
+            self._reporter.note(f"# Executing {len(texts)} build trigger{plural}\n")
         found = []
         for text in texts:
             try:
@@ -278,21 +280,21 @@ class StageBuild:
         state, layers = self.state, self._layers
         config, comment = evaluate(instruction, state)
         for note in state.notes:
-            self._teller.note(note)
+            self._reporter.note(note)
         state.notes.clear()
         state.config = config
         command = [*layers.nothing(comment[0]), *comment[1:]]
         user = str(config.get("User") or "") if instruction.name == "WORKDIR" and not self._job.classic else ""
         if user:
             command[-1] += f" --chown={user}"
-        place = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
-        files = cachekey.workdir(layers.files, place, user) if place else None
+        path = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
+        files = cachekey.workdir(layers.files, path, user) if path else None
         async with layers.turn(command, files=files) as done:
             if done:
                 return
-            if not place:
+            if not path:
                 await layers.commit(command)
                 return
             async with layers.root() as root:
-                await self._job.tools.disk.run(copystep.make_workdir, root.merged, place, user)
+                await self._job.tools.disk.run(copystep.make_workdir, root.merged, path, user)
                 await layers.commit_root(command, root)

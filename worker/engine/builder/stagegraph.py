@@ -13,12 +13,14 @@ from worker.engine.builder.dockerfile import shell
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.stages import Plan, Stage
 from worker.engine.builder.job import Job
-from worker.engine.builder.progress import Teller
+from worker.engine.builder.progress import Reporter
 from worker.engine.builder.stage import StageBuild
 from worker.engine.images.store import ImageStore
 
 
-async def build(job: Job, wanted: Sequence[Stage], teller: Callable[[Stage], Teller], *, at_once: bool) -> StageBuild:
+async def build(
+    job: Job, wanted: Sequence[Stage], reporter: Callable[[Stage], Reporter], *, at_once: bool
+) -> StageBuild:
     """Build stages, and the stages below; returns the last.
 
     `at_once`: independent stages are built side by side, otherwise all stages in turn. With caches, a stage begins with
@@ -30,7 +32,7 @@ async def build(job: Job, wanted: Sequence[Stage], teller: Callable[[Stage], Tel
 
     def begin(stage: Stage) -> asyncio.Task[StageBuild]:
         if stage.index not in running:
-            work = StageBuild(job, stage, teller(stage), built, begin).run()
+            work = StageBuild(job, stage, reporter(stage), built, begin).run()
             running[stage.index] = group.create_task(work, name=f"stage-{stage.index}")
         return running[stage.index]
 
@@ -61,11 +63,11 @@ async def _written_down(store: ImageStore) -> AsyncIterator[None]:
     await to_its_end(store.write_down())
 
 
-def declare_arguments(arguments: BuildArguments, todo: Plan, teller: Teller | None = None) -> None:
+def declare_arguments(arguments: BuildArguments, todo: Plan, reporter: Reporter | None = None) -> None:
     """The ARGs before the first FROM. Raises BuildFailed."""
     for instruction in todo.meta:
-        if teller is not None:
-            teller.begin(instruction)
+        if reporter is not None:
+            reporter.begin(instruction)
         try:
             for word in instruction.args:
                 name, equals, value = word.partition("=")

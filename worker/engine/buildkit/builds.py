@@ -25,7 +25,7 @@ from worker.engine.buildkit.errors import Failed
 from worker.engine.buildkit.messages import Exporter, ReturnRequest
 from worker.engine.buildkit.progress import Progress
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.remotecache.manifest import Noted
+from worker.engine.remotecache.manifest import InlineCache
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)
@@ -57,7 +57,7 @@ class Build:
         """The images of all stages so far."""
         self.attestations: dict[str, Sequence[Attestation]] = {}
         """By image."""
-        self.noted: Noted | None = None
+        self.noted: InlineCache | None = None
         """The steps so far, if the client wants a cache."""
         self.exporters: Sequence[Exporter] = ()
         self._owner: asyncio.Future[Owner] = asyncio.Future()
@@ -66,7 +66,9 @@ class Build:
         self._work = TaskOwner(f"build-{ref[:12]}")
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def begin(self, owner: Owner, pins: Ingestion, exporters: Sequence[Exporter], noted: Noted | None = None) -> None:
+    def begin(
+        self, owner: Owner, pins: Ingestion, exporters: Sequence[Exporter], noted: InlineCache | None = None
+    ) -> None:
         """`pins`: good for as long as the build."""
         if self._owner.done():
             raise Conflict(f"a build {self.ref[:64]} is already running")

@@ -44,7 +44,7 @@ class WriteRequest(Message):
 
 
 class Contents:
-    """Satisfies `worker.engine.remotecache.manifest.Shelf`."""
+    """Satisfies `worker.engine.remotecache.manifest.ContentStore`."""
 
     def __init__(self, session: Session, directory: str, *, kind: str = "local") -> None:
         """`directory`: as the client names it. `kind`: `oci` for images, "" for those that a build gives back."""

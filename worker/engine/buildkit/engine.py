@@ -17,7 +17,7 @@ from worker.engine.buildkit.relay import Stream
 from worker.engine.buildkit.server import Server
 from worker.engine.buildkit.service import Service, Solver
 from worker.engine.buildkit.session import Sessions
-from worker.engine.buildkit.sessionclient import Places
+from worker.engine.buildkit.sessionclient import ClientDirectories
 from worker.engine.buildkit.usage import Cache, Usage
 from worker.engine.images.platforms import HOST
 from worker.engine.images.progress import Report
@@ -60,7 +60,7 @@ class BuildKit:
         )
         self._sessions = Sessions()
         service = self._service = Service(
-            builder, images, registries, Places(trees, workspace, disk), self._sessions, worker, clock
+            builder, images, registries, ClientDirectories(trees, workspace, disk), self._sessions, worker, clock
         )
         self._by_request = ByRequest(service, self._sessions)
         self._server = Server(

@@ -57,8 +57,8 @@ class Connection:
     async def _read(self) -> None:
         with contextlib.suppress(Broken, ConnectionError, ShoalError):
             while data := await self._stream.read():
-                answer, changed = self._frames.receive(data)
-                self._later(answer)
+                response, changed = self._frames.receive(data)
+                self._later(response)
                 for exchange in changed:
                     if exchange in self._calls:
                         self._calls[exchange].news()
@@ -142,12 +142,12 @@ class Call(Generic[Send, M]):
         self._exchange = exchange
         self._kind = kind
         self._sending = asyncio.Lock()
-        self._came, self._room = asyncio.Event(), asyncio.Event()
+        self._came, self._capacity = asyncio.Event(), asyncio.Event()
 
     def news(self) -> None:
         """Something came, or the other side takes more, or is gone."""
         self._came.set()
-        self._room.set()
+        self._capacity.set()
 
     async def receive(self) -> list[M]:
         """Received messages, at least one; an empty list after the end of the call. Raises error kinds."""
@@ -172,13 +172,13 @@ class Call(Generic[Send, M]):
                 if self._exchange.ended:
                     _check(self._exchange)
                     raise Upstream("the client ended the exchange")
-                self._room.clear()
+                self._capacity.clear()
                 sent = await self._connection.send(self._exchange, body, last=last)
                 body = body[sent:]
                 if not body:
                     return
                 if not sent:
-                    await self._room.wait()
+                    await self._capacity.wait()
 
     async def finish(self) -> None:
         """End the messages to the peer, and wait until the peer has ended the call."""

@@ -65,7 +65,7 @@ class History:
         entry = self._entries[ref] = _Entry(begun)
         while len(self._entries) > RECORDS_MAX and (old := self._oldest()):
             self._remove(old)
-        self._tell(_STARTED, entry)
+        self._emit(_STARTED, entry)
         error: Status | None = Status(code=_CANCELLED_CODE, message=CANCELED)
         try:
             yield
@@ -80,20 +80,20 @@ class History:
             entry.record.error = error
             entry.record.completed = self._time()
             if self._entries.get(ref) is entry:
-                self._tell(_COMPLETE, entry)
+                self._emit(_COMPLETE, entry)
 
-    def asked(self, ref: str, frontend: str, options: Mapping[str, str]) -> None:
+    def record_request(self, ref: str, frontend: str, options: Mapping[str, str]) -> None:
         """Note what the build was asked for. buildx says so after the build has begun."""
         if entry := self._entries.get(ref):
             entry.record.frontend = frontend
             # the tokens of cache services are in `cache-imports`
             entry.record.options = {key: value for key, value in options.items() if key != "cache-imports"}
 
-    def answered(self, ref: str, response: Mapping[str, str]) -> None:
+    def record_response(self, ref: str, response: Mapping[str, str]) -> None:
         if entry := self._entries.get(ref):
             entry.record.response = dict(response)
 
-    def told(self, ref: str, news: StatusResponse) -> None:
+    def record_progress(self, ref: str, news: StatusResponse) -> None:
         """Keep what the client was told of the build's progress."""
         entry = self._entries.get(ref)
         if entry is None:
@@ -152,9 +152,9 @@ class History:
         return next(gone, "")
 
     def _remove(self, ref: str) -> None:
-        self._tell(_DELETED, self._entries.pop(ref))
+        self._emit(_DELETED, self._entries.pop(ref))
 
-    def _tell(self, kind: int, entry: _Entry) -> None:
+    def _emit(self, kind: int, entry: _Entry) -> None:
         for queue in self._listeners:
             queue.put_nowait(HistoryEvent(type=kind, record=entry.record))
 

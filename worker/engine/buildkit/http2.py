@@ -71,8 +71,8 @@ class Frames:
 
     def greeting(self) -> bytes:
         """The first bytes of a connection."""
-        wishes = {_PUSH: 0, _INITIAL_WINDOW: EXCHANGE_WINDOW, _FRAME_SIZE: FRAME_MAX}
-        settings = b"".join(key.to_bytes(2, "big") + value.to_bytes(4, "big") for key, value in wishes.items())
+        assignments = {_PUSH: 0, _INITIAL_WINDOW: EXCHANGE_WINDOW, _FRAME_SIZE: FRAME_MAX}
+        settings = b"".join(key.to_bytes(2, "big") + value.to_bytes(4, "big") for key, value in assignments.items())
         return _PREFACE + _frame(_SETTINGS, 0, 0, settings) + _credit(0, _CONNECTION_WINDOW - _WINDOW_AT_FIRST)
 
     def open(self, headers: Sequence[tuple[str, str]]) -> tuple[Exchange, bytes]:

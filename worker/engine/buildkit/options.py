@@ -34,16 +34,16 @@ def read(
     steps the host's network. Raises: InvalidArgument, NotSupported.
     """
     _refuse(frontend, options)
-    contexts, places = _named(options, inputs)
+    contexts, paths = _named(options, inputs)
     context = options.get("context", "")
-    places[CONTEXT] = context or options.get("contextkey", CONTEXT)
-    places[DOCKERFILE] = options.get("dockerfilekey", "") or context or DOCKERFILE
+    paths[CONTEXT] = context or options.get("contextkey", CONTEXT)
+    paths[DOCKERFILE] = options.get("dockerfilekey", "") or context or DOCKERFILE
     caches = _caches(options)
     platforms = _words(options.get("platform", ""))
     no_cache, network = options.get("no-cache"), options.get("force-network-mode", "")
     request = BuildRequest(
         dockerfile=options.get("filename", ""),
-        places=places,
+        locations=paths,
         contexts=contexts,
         target=options.get("target", ""),
         platform=platforms[0] if len(platforms) == 1 else "",
@@ -96,9 +96,9 @@ def built_in(syntax: str) -> bool:
     return f"{above}{slash}{last.partition(':')[0]}" in _BUILT_IN
 
 
-def is_address(place: str) -> bool:
+def is_address(path: str) -> bool:
     """Whether a place is a repository or an archive, and no directory of the client's."""
-    return "://" in place or place.startswith(("git@", "github.com/"))
+    return "://" in path or path.startswith(("git@", "github.com/"))
 
 
 def _refuse(frontend: str, options: Mapping[str, str]) -> None:
@@ -116,9 +116,9 @@ def _other_frontend(image: str) -> NotSupported:
 
 
 def _named(options: Mapping[str, str], inputs: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """`--build-context`: the `contexts` and `places` of the request."""
+    """`--build-context`: the `contexts` and `paths` of the request."""
     contexts: dict[str, str] = {}
-    places: dict[str, str] = {}
+    paths: dict[str, str] = {}
     wanted = _with_prefix(options, "context:")
     several = Counter(key.partition("::")[0] for key in wanted)
     for key, value in wanted.items():
@@ -139,10 +139,10 @@ def _named(options: Mapping[str, str], inputs: Mapping[str, str]) -> tuple[dict[
         elif kind == "local" or is_address(value):
             if name in (CONTEXT, DOCKERFILE):
                 raise InvalidArgument(f"a build context can't be named {name}")
-            contexts[name], places[name] = "", rest if kind == "local" else value
+            contexts[name], paths[name] = "", rest if kind == "local" else value
         if name not in contexts:
             raise NotSupported(f"context {name}: {value} is not offered")
-    return contexts, places
+    return contexts, paths
 
 
 class _Caches(NamedTuple):

@@ -13,7 +13,7 @@ from api.errors import NotSupported, ShoalError, Upstream
 from api.types.build import CONTEXT, BuildOutput, BuildRequest
 from api.wire.protobuf import encode
 from base.ids import hex_id
-from worker.engine.builder.cancel import Running
+from worker.engine.builder.cancel import RunningBuilds
 from worker.engine.buildkit.errors import Failed
 from worker.engine.buildkit.messages import Exporter, StatusRequest
 from worker.engine.buildkit.service import Service
@@ -31,7 +31,7 @@ class ByRequest:
     def __init__(self, service: Service, sessions: Sessions) -> None:
         self._service = service
         self._sessions = sessions
-        self._running = Running()
+        self._running = RunningBuilds()
 
     async def build(
         self, request: BuildRequest, session_id: str, outputs: Sequence[BuildOutput], report: Report
@@ -41,7 +41,7 @@ class ByRequest:
         if session_id:
             # If a build fails before its session is established, the client would wait for ever for the session's end.
             await (await self._sessions.get(session_id)).greet()
-        if _UPLOAD in (request.places.get(CONTEXT), request.build_id.partition(":")[0]):
+        if _UPLOAD in (request.locations.get(CONTEXT), request.build_id.partition(":")[0]):
             raise NotSupported("a build context from stdin needs buildx, or DOCKER_BUILDKIT=0")
         name = request.build_id or hex_id()
         exporters = [
@@ -58,7 +58,7 @@ class ByRequest:
             report({"id": "moby.image.id", "aux": {"ID": image}})
 
     def cancel(self, build_id: str) -> None:
-        """See `Running.cancel`."""
+        """See `RunningBuilds.cancel`."""
         self._running.cancel(build_id)
 
     async def _watched(

@@ -68,11 +68,11 @@ class Progress:
         )
         self._news.set()
 
-    def tell_vertex(self, vertex: Vertex) -> None:
+    def report_vertex(self, vertex: Vertex) -> None:
         self._new.vertexes.append(vertex)
         self._news.set()
 
-    def tell_status(self, status: VertexStatus) -> None:
+    def report_status(self, status: VertexStatus) -> None:
         """Set the state of a part of a step. It replaces an earlier state that was not fetched yet."""
         waiting = self._new.statuses
         if waiting and (waiting[-1].id, waiting[-1].vertex) == (status.id, status.vertex):
@@ -80,7 +80,7 @@ class Progress:
         waiting.append(status)
         self._news.set()
 
-    def tell_log(self, log: VertexLog) -> None:
+    def report_log(self, log: VertexLog) -> None:
         if self._waiting > WAITING_BYTES_MAX:
             return
         self._waiting += len(log.msg)
@@ -138,7 +138,7 @@ class ProgressStep:
         self._progress = progress
         self._vertex = Vertex(digest=f"sha256:{hex_id()}", inputs=list(inputs), name=name, started=progress.now())
         self._parts: dict[str, Timestamp] = {}
-        progress.tell_vertex(self._vertex)
+        progress.report_vertex(self._vertex)
 
     @property
     def digest(self) -> str:
@@ -146,7 +146,7 @@ class ProgressStep:
 
     def output(self, data: bytes, *, stderr: bool = False) -> None:
         for start in range(0, len(data), MESSAGE_BYTES_MAX):
-            self._progress.tell_log(
+            self._progress.report_log(
                 VertexLog(
                     vertex=self.digest,
                     timestamp=self._progress.now(),
@@ -157,7 +157,7 @@ class ProgressStep:
 
     def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
         now = self._progress.now()
-        self._progress.tell_status(
+        self._progress.report_status(
             VertexStatus(
                 id=what,
                 vertex=self.digest,
@@ -202,4 +202,4 @@ class ProgressStep:
             completed=self._progress.now(),
             error=error,
         )
-        self._progress.tell_vertex(self._vertex)
+        self._progress.report_vertex(self._vertex)

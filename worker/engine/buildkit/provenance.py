@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.build import CONTEXT, Attestation, Taken
+from api.types.build import CONTEXT, Attestation, BuildInputs
 from base.clock import rfc3339nano
 from worker.engine.buildkit.messages import SourceInfo
 from worker.engine.buildkit.options import SESSION_HOST, is_address
@@ -32,7 +32,7 @@ _PRIVATE = ("build-arg:", "label:")
 """Options whose values `mode=min` keeps to itself."""
 
 
-class Wishes(msgspec.Struct, frozen=True):
+class ProvenanceOptions(msgspec.Struct, frozen=True):
     """What `--provenance`, `--sbom` and `--attest` ask for."""
 
     provenance: bool = False
@@ -50,13 +50,13 @@ class Wishes(msgspec.Struct, frozen=True):
         return self.provenance or bool(self.scanner)
 
 
-def wishes(options: Mapping[str, str]) -> Wishes:
+def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
     """Read the wishes in a build's options. Raises InvalidArgument.
 
     buildx asks every build for a provenance that is `inline-only`, unless told otherwise. An image gets a provenance
     only when somebody asks for one, so this is no wish.
     """
-    found = Wishes()
+    found = ProvenanceOptions()
     for key, text in options.items():
         if not key.startswith(_PREFIX):
             continue
@@ -72,7 +72,7 @@ def wishes(options: Mapping[str, str]) -> Wishes:
     return found
 
 
-def _provenance(found: Wishes, fields: Mapping[str, str]) -> Wishes:
+def _provenance(found: ProvenanceOptions, fields: Mapping[str, str]) -> ProvenanceOptions:
     mode, version = fields.get("mode") or "max", fields.get("version") or "v0.2"
     if mode not in ("min", "max"):
         raise InvalidArgument(f'invalid mode "{mode[:40]}"')
@@ -110,28 +110,28 @@ class Material(msgspec.Struct, frozen=True):
     algorithm: str
     digest: str
 
-    def told(self) -> dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         return {"uri": self.uri, "digest": {self.algorithm: self.digest}}
 
 
-class Story(msgspec.Struct, frozen=True):
+class BuildMetadata(msgspec.Struct, frozen=True):
     """How a build went."""
 
     name: str
     frontend: str
     options: Mapping[str, str]
-    places: Mapping[str, str]
+    locations: Mapping[str, str]
     """See `BuildRequest.places`."""
     source: SourceInfo | None
     """The Dockerfile."""
-    taken: Taken
+    taken: BuildInputs
     images: Sequence[Material]
     """The images in `taken`."""
     started_ns: int
     finished_ns: int
 
 
-def provenance(wish: Wishes, story: Story) -> Attestation:
+def provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
     """The statement for the images of a build."""
     taken = story.taken
     materials = [
@@ -139,28 +139,28 @@ def provenance(wish: Wishes, story: Story) -> Attestation:
         *(Material(address, "sha1", commit) for address, commit in taken.repositories.items()),
         *(Material(address, "sha256", digest) for address, digest in taken.files.items()),
     ]
-    own = sorted(name for name, place in story.places.items() if not _is_elsewhere(place))
-    complete = not own and set(story.places.values()) <= {each.uri for each in materials}
+    own = sorted(name for name, location in story.locations.items() if not _is_elsewhere(location))
+    complete = not own and set(story.locations.values()) <= {each.uri for each in materials}
     hermetic = complete and not taken.network
     vcs = {key.removeprefix("vcs:"): value for key, value in story.options.items() if key.startswith("vcs:") and value}
     about: dict[str, Any] = {"vcs": vcs} if vcs else {}
-    if wish.whole and story.source is not None:
+    if options.whole and story.source is not None:
         data = base64.b64encode(story.source.data).decode()
         about["source"] = {"infos": [{"filename": story.source.filename, "language": "Dockerfile", "data": data}]}
-    parameters, nothing_left_out = _parameters(wish, story, own)
+    parameters, nothing_left_out = _parameters(options, story, own)
     start = _start(story, materials)
     times = [rfc3339nano(each) for each in (story.started_ns, story.finished_ns)]
-    told = [each.told() for each in materials]
-    if wish.version == "v1":
+    described = [each.as_json() for each in materials]
+    if options.version == "v1":
         predicate: dict[str, Any] = {
             "buildDefinition": {
                 "buildType": _BUILD_1,
                 "externalParameters": {"configSource": start, "request": parameters},
                 "internalParameters": {"builderPlatform": str(HOST.usual)},
-                "resolvedDependencies": told,
+                "resolvedDependencies": described,
             },
             "runDetails": {
-                "builder": {"id": wish.builder},
+                "builder": {"id": options.builder},
                 "metadata": {
                     "invocationID": story.name,
                     "startedOn": times[0],
@@ -168,16 +168,16 @@ def provenance(wish: Wishes, story: Story) -> Attestation:
                     "buildkit_metadata": about,
                     **({"buildkit_hermetic": True} if hermetic else {}),
                     "buildkit_completeness": {"request": nothing_left_out, "resolvedDependencies": complete},
-                    "buildkit_reproducible": wish.reproducible,
+                    "buildkit_reproducible": options.reproducible,
                 },
             },
         }
     else:
         path = start.pop("path", None)
         predicate = {
-            "builder": {"id": wish.builder},
+            "builder": {"id": options.builder},
             "buildType": _BUILD_02,
-            "materials": told,
+            "materials": described,
             "invocation": {
                 "configSource": {**start, **({"entryPoint": path} if path else {})},
                 "parameters": parameters,
@@ -188,26 +188,32 @@ def provenance(wish: Wishes, story: Story) -> Attestation:
                 "buildStartedOn": times[0],
                 "buildFinishedOn": times[1],
                 "completeness": {"parameters": nothing_left_out, "environment": True, "materials": complete},
-                "reproducible": wish.reproducible,
+                "reproducible": options.reproducible,
                 f"{_BUILD_02}#metadata": about,
                 **({f"{_BUILD_02}#hermetic": True} if hermetic else {}),
             },
         }
-    return Attestation(_KINDS[wish.version], msgspec.json.encode(predicate), wish.file)
+    return Attestation(_KINDS[options.version], msgspec.json.encode(predicate), options.file)
 
 
-def _parameters(wish: Wishes, story: Story, own: Sequence[str]) -> tuple[dict[str, Any], bool]:
+def _parameters(
+    provenance_options: ProvenanceOptions, story: BuildMetadata, own: Sequence[str]
+) -> tuple[dict[str, Any], bool]:
     """What the build was asked for, and whether that is all."""
     options = {
         key: value
         for key, value in story.options.items()
         if key not in _OF_THE_HOST and key not in (CONTEXT, "filename") and not key.startswith((_PREFIX, "vcs:"))
     }
-    shown = options if wish.whole else {key: value for key, value in options.items() if not key.startswith(_PRIVATE)}
-    asked = {"secrets": story.taken.secrets, "ssh": story.taken.agents} if wish.whole else {}
+    shown = (
+        options
+        if provenance_options.whole
+        else {key: value for key, value in options.items() if not key.startswith(_PRIVATE)}
+    )
+    requested = {"secrets": story.taken.secrets, "ssh": story.taken.agents} if provenance_options.whole else {}
     groups = {
         name: [{"id": each, **({} if required else {"optional": True})} for each, required in sorted(ids.items())]
-        for name, ids in asked.items()
+        for name, ids in requested.items()
         if ids
     }
     found = {
@@ -216,17 +222,17 @@ def _parameters(wish: Wishes, story: Story, own: Sequence[str]) -> tuple[dict[st
         **groups,
         **({"locals": [{"name": each} for each in own]} if own else {}),
     }
-    return found, wish.whole or (shown == options and not story.taken.secrets and not story.taken.agents)
+    return found, provenance_options.whole or (shown == options and not story.taken.secrets and not story.taken.agents)
 
 
-def _is_elsewhere(place: str) -> bool:
+def _is_elsewhere(path: str) -> bool:
     """Whether others can fetch it, too: an archive from stdin has an address that only this build knows."""
-    return is_address(place) and not place.startswith(f"http://{SESSION_HOST}/")
+    return is_address(path) and not path.startswith(f"http://{SESSION_HOST}/")
 
 
-def _start(story: Story, materials: Sequence[Material]) -> dict[str, Any]:
+def _start(story: BuildMetadata, materials: Sequence[Material]) -> dict[str, Any]:
     """The file that the build began with, and its address."""
-    address = story.places.get(CONTEXT, "")
+    address = story.locations.get(CONTEXT, "")
     found: dict[str, Any] = {}
     if _is_elsewhere(address):
         digests = {each.uri: {each.algorithm: each.digest} for each in materials}

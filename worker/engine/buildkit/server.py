@@ -151,14 +151,14 @@ def _build_of(context: grpc.aio.ServicerContext) -> str:
 
 
 def _unary(kind: type[Message], act: Callable[[Any, str], Awaitable[Message]]) -> grpc.RpcMethodHandler:
-    async def answer(data: bytes, context: grpc.aio.ServicerContext) -> bytes:
+    async def respond(data: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
             return encode(await act(decode(kind, data), _build_of(context)))
         except Exception as error:
             await _fail(context, error)
             raise
 
-    return grpc.unary_unary_rpc_method_handler(answer)
+    return grpc.unary_unary_rpc_method_handler(respond)
 
 
 def _stream(
@@ -168,7 +168,7 @@ def _stream(
 ) -> grpc.RpcMethodHandler:
     """`head`: returns metadata that comes before the first message."""
 
-    async def answer(data: bytes, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
+    async def respond(data: bytes, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
         try:
             if head is not None:
                 await context.send_initial_metadata(head())
@@ -179,7 +179,7 @@ def _stream(
             await _fail(context, error)
             raise
 
-    return grpc.unary_stream_rpc_method_handler(answer)
+    return grpc.unary_stream_rpc_method_handler(respond)
 
 
 async def _fail(context: grpc.aio.ServicerContext, error: Exception) -> None:

@@ -17,8 +17,8 @@ from worker.engine.builder.context import DEFAULT_DOCKERFILE
 from worker.engine.builder.solver import for_platforms
 from worker.engine.buildkit.builds import Build, Builds, Owner
 from worker.engine.buildkit.errors import Failed, to_status
-from worker.engine.buildkit.exporter.attestation import Asked, attested
-from worker.engine.buildkit.exporter.export import INLINE, Exporting, check_exporters, check_index
+from worker.engine.buildkit.exporter.attestation import AttestationRequest, attested
+from worker.engine.buildkit.exporter.export import INLINE, BuildExporter, check_exporters, check_index
 from worker.engine.buildkit.history import History
 from worker.engine.buildkit.llb import definition_of, image_of
 from worker.engine.buildkit.messages import (
@@ -43,15 +43,15 @@ from worker.engine.buildkit.messages import (
     WorkerRecord,
 )
 from worker.engine.buildkit.options import FRONTEND, check, read
-from worker.engine.buildkit.provenance import Wishes, wishes
+from worker.engine.buildkit.provenance import ProvenanceOptions, parse_options
 from worker.engine.buildkit.session import Sessions
-from worker.engine.buildkit.sessionclient import Places, open_requester
+from worker.engine.buildkit.sessionclient import ClientDirectories, open_requester
 from worker.engine.buildkit.subrequests import lint, outline
 from worker.engine.images.manifest import described
 from worker.engine.images.platforms import parse_platform
 from worker.engine.images.service import ImageService
 from worker.engine.registry.registries import Registries
-from worker.engine.remotecache.manifest import Noted
+from worker.engine.remotecache.manifest import InlineCache
 
 CAPABILITIES: Final = (
     "solve.base", "return", "returnmap", "proto.refarray", "reference.output", "gateway.evaluate", "frontend.inputs"
@@ -61,8 +61,8 @@ _OUTPUTS: Final = ("exporter.multiple", "exporter.image.attestations", "cache.gh
 """Several outputs of one build, attestations, and caches in GitHub's cache service: buildx leaves these out, without a
 word, where they are not offered."""
 CONFIG: Final = "containerimage.config"
-Answer = Callable[[SourceInfo, BuildRequest], dict[str, bytes]]
-_ANSWERS: Final[Mapping[str, Answer]] = {
+Subrequest = Callable[[SourceInfo, BuildRequest], dict[str, bytes]]
+_SUBREQUESTS: Final[Mapping[str, Subrequest]] = {
     "frontend.lint": lint.check,
     "frontend.outline": outline.outline,
     "frontend.targets": outline.targets,
@@ -86,7 +86,7 @@ class Service:
         solver: Solver,
         images: ImageService,
         registries: Registries,
-        places: Places,
+        directories: ClientDirectories,
         sessions: Sessions,
         worker: WorkerRecord,
         clock: Clock,
@@ -94,7 +94,7 @@ class Service:
         self._solver = solver
         self._images = images
         self._registries = registries
-        self._places = places
+        self._directories = directories
         self._sessions = sessions
         self._worker = worker
         self._clock = clock
@@ -114,7 +114,7 @@ class Service:
         if not exporters and request.exporter:
             exporters = [Exporter(type=request.exporter, attributes=request.exporter_attributes)]
         caches = request.cache.exports if request.cache is not None else []
-        noted = Noted(any(entry.attributes.get("mode") == "max" for entry in caches)) if caches else None
+        noted = InlineCache(any(entry.attributes.get("mode") == "max" for entry in caches)) if caches else None
         async with self._whole(request.ref, owner, exporters, noted, internal=request.internal) as build:
             _refuse_graph(request.definition)
             check_exporters(exporters, request.cache)
@@ -124,7 +124,7 @@ class Service:
             else:
                 built = _given_back(build, await build.returned())
             response = await self._export(build, owner, built, caches)
-            self.history.answered(request.ref, response)
+            self.history.record_response(request.ref, response)
             return ControlSolved(response=response)
 
     async def build(
@@ -135,9 +135,9 @@ class Service:
         async with self._whole(ref, owner, exporters) as build:
             check_exporters(exporters, None)
             check(request)
-            self.history.asked(ref, FRONTEND, {"filename": request.dockerfile, "target": request.target})
+            self.history.record_request(ref, FRONTEND, {"filename": request.dockerfile, "target": request.target})
             response = await self._export(build, owner, await self._build(build, owner, request))
-            self.history.answered(ref, response)
+            self.history.record_response(ref, response)
             return response
 
     @contextlib.asynccontextmanager
@@ -146,7 +146,7 @@ class Service:
         ref: str,
         owner: Owner,
         exporters: Sequence[Exporter],
-        noted: Noted | None = None,
+        noted: InlineCache | None = None,
         *,
         internal: bool = False,
     ) -> AsyncIterator[Build]:
@@ -167,7 +167,7 @@ class Service:
         if built is None or not (build.exporters or caches):
             return {}
         session = await self._sessions.get(owner.session)
-        exporting = Exporting(self._images, self._registries, self._places, session, build.progress)
+        exporting = BuildExporter(self._images, self._registries, self._directories, session, build.progress)
         steps = build.noted.steps if build.noted is not None else []
         if any(entry.type == INLINE for entry in caches):
             built = await exporting.with_cache(built, steps)
@@ -191,7 +191,7 @@ class Service:
             await build.owner()
             with build.progress.watched():
                 while (latest := await build.progress.fetch()) is not None:
-                    self.history.told(request.ref, latest)
+                    self.history.record_progress(request.ref, latest)
                     yield latest
 
     # --- LLBBridge ---
@@ -207,11 +207,11 @@ class Service:
         if not request.frontend:
             return BridgeSolved(result=Result())  # a question without a build: buildx looks whether the call is offered
         with self._builds.part_of(ref) as build:
-            answer = _ANSWERS.get(request.options.get("requestid", ""))
-            if answer is not None:
-                return BridgeSolved(result=Result(metadata=await self._describe(build, request, answer)))
+            subrequest = _SUBREQUESTS.get(request.options.get("requestid", ""))
+            if subrequest is not None:
+                return BridgeSolved(result=Result(metadata=await self._describe(build, request, subrequest)))
             owner = await build.owner()
-            self.history.asked(ref, request.frontend, request.options)
+            self.history.record_request(ref, request.frontend, request.options)
             return BridgeSolved(
                 result=await self._result(build, await self._build(build, owner, _read(request, owner), request))
             )
@@ -245,30 +245,32 @@ class Service:
 
     # --- calls of the frontend ---
 
-    async def _describe(self, build: Build, request: BridgeSolve, answer: Answer) -> dict[str, bytes]:
+    async def _describe(self, build: Build, request: BridgeSolve, subrequest: Subrequest) -> dict[str, bytes]:
         """Answer a question about the Dockerfile, without a build."""
         options = {key: value for key, value in request.options.items() if key != "requestid"}
-        asked = read(request.frontend, options, {})
+        parsed = read(request.frontend, options, {})
         session = await self._sessions.get((await build.owner()).session)
-        async with open_requester(asked, session, build.progress, self._places) as client:
-            name = asked.dockerfile or DEFAULT_DOCKERFILE
+        async with open_requester(parsed, session, build.progress, self._directories) as client:
+            name = parsed.dockerfile or DEFAULT_DOCKERFILE
             try:
                 async with client.directory(DOCKERFILE, only=[name, name.lower()]):
                     if client.source is None:
                         raise InvalidArgument(f"failed to read dockerfile: {name}: no such file")
-                    return answer(client.source, asked)
+                    return subrequest(client.source, parsed)
             except BuildFailed as error:
                 raise Failed(to_status(error, client.source)) from error
 
-    async def _build(self, build: Build, owner: Owner, request: BuildRequest, asked: Asked | None = None) -> Built:
-        """`asked`: the message with the request, which may ask for attestations."""
-        wish = wishes(asked.options) if asked is not None else Wishes()
+    async def _build(
+        self, build: Build, owner: Owner, request: BuildRequest, parsed: AttestationRequest | None = None
+    ) -> Built:
+        """`request`: the message with the request, which may ask for attestations."""
+        options = parse_options(parsed.options) if parsed is not None else ProvenanceOptions()
         if request.platforms:
             check_index(build.exporters, "several platforms")
-        if asked is not None and wish:
+        if parsed is not None and options:
             check_index(build.exporters, "attestations")
-            request = replace(request, scanner=wish.scanner, accounted=wish.provenance)
-        built = await build.run(self._solve(build, owner, request, asked, wish))
+            request = replace(request, scanner=options.scanner, accounted=options.provenance)
+        built = await build.run(self._solve(build, owner, request, parsed, options))
         build.stages += built.stages
         build.attestations |= built.attestations
         for image in {built.image, *built.platforms.values(), *built.stages}:
@@ -280,28 +282,30 @@ class Service:
         build: Build,
         owner: Owner,
         request: BuildRequest,
-        asked: Asked | None,
-        wish: Wishes,
+        parsed: AttestationRequest | None,
+        options: ProvenanceOptions,
     ) -> Built:
         started_ns = self._clock.now_ns()
         session = await self._sessions.get(owner.session)
-        async with open_requester(request, session, build.progress, self._places, build.noted) as client:
+        async with open_requester(request, session, build.progress, self._directories, build.noted) as client:
             for kind in request.unusable_caches:
                 client.warn(f"cache import type={kind} is not offered: it is passed over")
             try:
                 built = await self._solver.solve(request, client)
             except BuildFailed as error:
                 raise Failed(to_status(error, client.source)) from error
-            if asked is None or not wish.provenance:
+            if parsed is None or not options.provenance:
                 return built
             built.taken.repositories |= client.commits
             times_ns = started_ns, self._clock.now_ns()
-            return await attested(self._images.store, wish, build.ref, asked, request, client.source, built, times_ns)
+            return await attested(
+                self._images.store, options, build.ref, parsed, request, client.source, built, times_ns
+            )
 
 
-def _read(asked: Asked, owner: Owner) -> BuildRequest:
-    inputs = {name: image_of(definition) for name, definition in asked.inputs.items()}
-    return read(asked.frontend, asked.options, inputs, host_network=owner.host_network)
+def _read(request: AttestationRequest, owner: Owner) -> BuildRequest:
+    inputs = {name: image_of(definition) for name, definition in request.inputs.items()}
+    return read(request.frontend, request.options, inputs, host_network=owner.host_network)
 
 
 def _refuse_graph(definition: Definition | None) -> None:
@@ -329,5 +333,5 @@ def _given_back(build: Build, returned: ReturnRequest) -> Built | None:
     if not images:
         return None
     built = for_platforms(platforms) if platforms else Built(images[0][0])
-    told = {image: build.attestations[image] for image, _ in images if image in build.attestations}
-    return replace(built, attestations=told)
+    attestations = {image: build.attestations[image] for image, _ in images if image in build.attestations}
+    return replace(built, attestations=attestations)

@@ -20,7 +20,7 @@ M = TypeVar("M", bound=Message)
 
 ARRIVAL_S = 10.0
 """Time to wait for a session: the request for a build may arrive before the session does."""
-ANSWER_S = 60.0
+RESPONSE_S = 60.0
 """Time for one answer. The user may have to confirm a request: some ssh agents need a touch, some password stores a
 password."""
 
@@ -37,12 +37,12 @@ class Session:
         """Send one request. Raises NotFound, NotSupported, Cancelled (the client has gone), Upstream."""
         found: list[M] = []
         try:
-            async with asyncio.timeout(ANSWER_S), self._connection.call(method, kind) as call:
+            async with asyncio.timeout(RESPONSE_S), self._connection.call(method, kind) as call:
                 await call.send(request, last=True)
                 while more := await call.receive():
                     found += more
         except TimeoutError:
-            raise Upstream(f"the client did not answer within {ANSWER_S:g} s") from None
+            raise Upstream(f"the client did not answer within {RESPONSE_S:g} s") from None
         if len(found) != 1:
             raise Upstream("the client gave no answer")
         return found[0]

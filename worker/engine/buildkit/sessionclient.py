@@ -38,8 +38,8 @@ from worker.engine.buildkit.session_messages import (
 from worker.engine.buildkit.sshforward import serve_agent
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.images.reference import DEFAULT_DOMAIN
-from worker.engine.registry.interfaces import Shelf
-from worker.engine.remotecache.manifest import Noted
+from worker.engine.registry.interfaces import ContentStore
+from worker.engine.remotecache.manifest import InlineCache
 
 FILES = "/moby.filesync.v1.FileSync/DiffCopy"
 SECRET = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
@@ -49,7 +49,7 @@ _HUB_HOST = "registry-1.docker.io"
 _SYNTAX = re.compile(r"\s*#\s*syntax\s*=\s*(\S.*?)\s*", re.IGNORECASE)
 
 
-class Places(msgspec.Struct, frozen=True):
+class ClientDirectories(msgspec.Struct, frozen=True):
     """Where files of clients lie."""
 
     trees: Trees
@@ -57,7 +57,7 @@ class Places(msgspec.Struct, frozen=True):
     disk: Pool
 
 
-class Requester:
+class SessionClient:
     """Satisfies `worker.engine.builder.client.Client`, for the length of a block (`open_requester`)."""
 
     def __init__(
@@ -65,15 +65,15 @@ class Requester:
         request: BuildRequest,
         session: Session,
         progress: Progress,
-        places: Places,
+        directories: ClientDirectories,
         stack: contextlib.AsyncExitStack,
-        noted: Noted | None = None,
+        noted: InlineCache | None = None,
     ) -> None:
         self.noted = noted
         self._request = request
         self._session = session
         self._progress = progress
-        self._places = places
+        self._directories = directories
         self._stack = stack
         self._fetched: dict[str, Path] = {}
         self._fetching = asyncio.Lock()
@@ -96,30 +96,33 @@ class Requester:
     async def directory(
         self, name: str, *, only: Sequence[str] = (), without: Sequence[str] = ()
     ) -> AsyncIterator[Path]:
-        place = self._request.places.get(name)
-        if place is None:
+        location = self._request.locations.get(name)
+        if location is None:
             raise NotFound(f"the client has no directory {name}")
-        if is_address(place):
-            files = await self._remote(place)
+        if is_address(location):
+            files = await self._remote(location)
             if without:
-                await self._places.disk.run(leave_out, files, without)
+                await self._directories.disk.run(leave_out, files, without)
             await self._look_at(name, files)
             yield files
             return
         small = name == DOCKERFILE or (bool(only) and all(path.endswith(IGNORE_FILE) for path in only))
-        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{place}"
-        options = {"dir-name": [place], "followpaths": only, "exclude-patterns": without}
+        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{location}"
+        options = {"dir-name": [location], "followpaths": only, "exclude-patterns": without}
         what = "dockerfile" if name == DOCKERFILE else CONTEXT
 
         async def receive(receiver: Receiver) -> None:
             with self._progress.begin(self._title(name, small)) as step:
                 async with self._session.call(FILES, Packet, options) as stream:
                     await receive_directory(
-                        stream, receiver, self._places.disk, lambda count: step.amount(f"transferring {what}:", count)
+                        stream,
+                        receiver,
+                        self._directories.disk,
+                        lambda count: step.amount(f"transferring {what}:", count),
                     )
                 step.amount(f"transferring {what}:", receiver.received, done=True)
 
-        async with self._places.trees.received(key, receive) as files:
+        async with self._directories.trees.received(key, receive) as files:
             await self._look_at(name, files)
             yield files
 
@@ -134,8 +137,8 @@ class Requester:
         async with self._fetching:
             if address not in self._fetched:
                 with self._progress.begin("[internal] load remote build context"):
-                    home = await self._stack.enter_async_context(self._places.workspace.directory())
-                    self._fetched[address], commit = await fetch(address, self._session, home, self._places.disk)
+                    home = await self._stack.enter_async_context(self._directories.workspace.directory())
+                    self._fetched[address], commit = await fetch(address, self._session, home, self._directories.disk)
                     if commit:
                         self.commits[address] = commit
             return self._fetched[address]
@@ -146,7 +149,7 @@ class Requester:
             return
         wanted = self._request.dockerfile
         for path in (wanted,) if wanted else (DEFAULT_DOCKERFILE, DEFAULT_DOCKERFILE.lower()):
-            data = await self._places.disk.run(_read, files, path)
+            data = await self._directories.disk.run(_read, files, path)
             if data is not None:
                 self.source = SourceInfo(filename=path, data=data)
                 _check_syntax(data)
@@ -162,16 +165,16 @@ class Requester:
 
     @contextlib.asynccontextmanager
     async def agent(self, agent_id: str) -> AsyncIterator[Path]:
-        async with self._places.workspace.directory() as home, serve_agent(self._session, agent_id, home) as path:
+        async with self._directories.workspace.directory() as home, serve_agent(self._session, agent_id, home) as path:
             yield path
 
     async def login(self, registry: str) -> AuthConfig | None:
         return await login(self._session, registry)
 
-    def caches(self, directory: str) -> Shelf:
+    def caches(self, directory: str) -> ContentStore:
         return Contents(self._session, directory)
 
-    def layout(self, directory: str) -> Shelf:
+    def layout(self, directory: str) -> ContentStore:
         return Contents(self._session, directory, kind="oci")
 
 
@@ -192,12 +195,12 @@ async def open_requester(
     request: BuildRequest,
     session: Session,
     progress: Progress,
-    places: Places,
-    noted: Noted | None = None,
-) -> AsyncIterator[Requester]:
+    directories: ClientDirectories,
+    noted: InlineCache | None = None,
+) -> AsyncIterator[SessionClient]:
     """The client for the length of a block. Fetched files are removed then. `noted`: see `Client`."""
     async with contextlib.AsyncExitStack() as stack:
-        yield Requester(request, session, progress, places, stack, noted)
+        yield SessionClient(request, session, progress, directories, stack, noted)
 
 
 def _read(files: Path, path: str) -> bytes | None:

@@ -11,7 +11,7 @@ from base.clock import Clock
 from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.containers.config.defaults import Defaults
-from worker.engine.containers.dockerpaths import StandIns
+from worker.engine.containers.dockerpaths import DockerPaths
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import ContainerStore
 from worker.engine.containers.subpaths import Subpaths
@@ -62,7 +62,7 @@ class Layout(msgspec.Struct, frozen=True):
         return self.exec_root / "bundles"
 
     @property
-    def handed(self) -> Path:
+    def secrets(self) -> Path:
         """Holds the secrets and configs of a container while the runtime makes the container."""
         return self.exec_root / "handed"
 
@@ -102,7 +102,7 @@ class Layout(msgspec.Struct, frozen=True):
         return self.bundles / container_id
 
 
-class Kit(msgspec.Struct):
+class Deps(msgspec.Struct):
     """Joined once, by `engine.Containers`."""
 
     runtime: Runtime
@@ -133,9 +133,9 @@ class Kit(msgspec.Struct):
     owner: TaskOwner = msgspec.field(default_factory=lambda: TaskOwner("containers"))
 
     @property
-    def stand_ins(self) -> StandIns:
+    def docker_paths(self) -> DockerPaths:
         """For binds of dockerd's own paths."""
-        return StandIns(self.api_socket, self.layout.data_root)
+        return DockerPaths(self.api_socket, self.layout.data_root)
 
     @property
     def subpaths(self) -> Subpaths:

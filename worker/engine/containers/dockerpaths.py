@@ -22,7 +22,7 @@ OPENS_S: Final = 30.0
 """At its start, the daemon starts containers before it opens its API."""
 
 
-class StandIns:
+class DockerPaths:
     """For one engine. `socket`: of its API; None if it listens on no unix socket. `data`: its data root."""
 
     def __init__(self, socket: Path | None, data: Path) -> None:

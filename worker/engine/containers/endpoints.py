@@ -29,14 +29,14 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
     if record.config.network_disabled or mode.startswith("container:"):
         return {}
     name = "bridge" if mode == "default" else mode
-    wished = {key if key != "default" else "bridge": value for key, value in record.endpoints.items()}
+    requested = {key if key != "default" else "bridge": value for key, value in record.endpoints.items()}
     if record.left_mode:
-        return wished
-    return {name: wished.get(name, EndpointSettings()), **wished}
+        return requested
+    return {name: requested.get(name, EndpointSettings()), **requested}
 
 
-def _kept(wish: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
+def _kept(settings: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
     """On `host` and `none` nothing is made of a container's wishes, and they are shown as they were said."""
-    if wish is None or network not in ("host", "none"):
+    if settings is None or network not in ("host", "none"):
         return made
-    return replace(wish, network_id=made.network_id, endpoint_id=made.endpoint_id)
+    return replace(settings, network_id=made.network_id, endpoint_id=made.endpoint_id)

@@ -17,7 +17,7 @@ from api.types.container import (
 from base.clock import Clock
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
-from worker.engine.containers.deps import Kit, Layout
+from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.inspect.changes import Changes
 from worker.engine.containers.inspect.details import Inspector
 from worker.engine.containers.inspect.listing import Lister
@@ -31,15 +31,15 @@ from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.create import Creator
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.lifecycle.health import HealthChecks
-from worker.engine.containers.lifecycle.logshipper import Shipping
+from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.operations import Lifecycle
-from worker.engine.containers.lifecycle.orphans import Unknown
-from worker.engine.containers.lifecycle.populate import Filler
+from worker.engine.containers.lifecycle.orphans import Orphans
+from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.lifecycle.prune import Pruner
 from worker.engine.containers.lifecycle.remove import Remover
 from worker.engine.containers.lifecycle.restore import Restorer
 from worker.engine.containers.lifecycle.start import Starter
-from worker.engine.containers.lifecycle.supervisor import Runs
+from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.lifecycle.update import Updater
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.rootfs.sizes import Sizes
@@ -83,7 +83,7 @@ class Containers:
         # `start_up` looks whether a plugin of that name is there.
         log_default = log_config(log_default or LogConfig(), find_plugin=lambda name: None)
         check_files(log_default)
-        self._kit = kit = Kit(
+        self._deps = deps = Deps(
             runtime=runtime,
             images=images,
             networks=networks,
@@ -100,90 +100,92 @@ class Containers:
             api_socket=api_socket,
             plugins=plugins or Finder(),
         )
-        self._rootfs = rootfs = Rootfs(kit.layout, kit.disk)
-        self._shipping = shipping = Shipping(kit)
-        sizes, logs = Sizes(kit), Logs(kit)
-        filler = Filler(kit, rootfs)
-        starter = Starter(kit, rootfs, shipping, filler)
-        self.handing, self.starts = starter.handing, starter.starts
-        self.execs = Execs(kit)
-        health = HealthChecks(kit, self.execs)
+        self._rootfs = rootfs = Rootfs(deps.layout, deps.disk)
+        self._log_shipper = log_shipper = LogShipper(deps)
+        sizes, logs = Sizes(deps), Logs(deps)
+        populator = VolumePopulator(deps, rootfs)
+        starter = Starter(deps, rootfs, log_shipper, populator)
+        self.secret_mounts, self.starts = starter.secret_mounts, starter.starts
+        self.execs = Execs(deps)
+        health = HealthChecks(deps, self.execs)
         self.health_checks = health.checks
 
         def began(container: Container) -> None:
             health.begin(container)
-            shipping.begin(container)
+            log_shipper.begin(container)
 
-        runs = Runs(kit, rootfs, starter, self.execs, began)
-        lifecycle = Lifecycle(kit, runs)
-        remover = Remover(kit, rootfs, lifecycle, self.execs, shipping, filler)
+        runs = Supervisor(deps, rootfs, starter, self.execs, began)
+        lifecycle = Lifecycle(deps, runs)
+        remover = Remover(deps, rootfs, lifecycle, self.execs, log_shipper, populator)
         runs.over = remover.after_end
-        attachments = Attachments(kit)
-        self.unknown = Unknown(kit, rootfs)
-        self._restorer = Restorer(kit, rootfs, self.unknown, self.handing, runs, remover, attachments, self.execs)
-        self._archiver = archiver = Archiver(kit, rootfs, filler)
+        attachments = Attachments(deps)
+        self.unknown = Orphans(deps, rootfs)
+        self._restorer = Restorer(
+            deps, rootfs, self.unknown, self.secret_mounts, runs, remover, attachments, self.execs
+        )
+        self._archiver = archiver = Archiver(deps, rootfs, populator)
 
         self.returned = self._restorer.returned
-        self.create = Creator(kit, rootfs).create
+        self.create = Creator(deps, rootfs).create
         self.start, self.stop, self.restart = lifecycle.start, lifecycle.stop, lifecycle.restart
         self.kill, self.end_all = lifecycle.kill, lifecycle.end_all
         self.pause, self.unpause = lifecycle.pause, lifecycle.unpause
         self.wait, self.waiter = lifecycle.wait, lifecycle.waiter
         self.rename, self.resize = lifecycle.rename, lifecycle.resize
-        self.update = Updater(kit).update
+        self.update = Updater(deps).update
         self.remove = remover.remove
-        self.prune = Pruner(kit, remover, sizes).prune
+        self.prune = Pruner(deps, remover, sizes).prune
         self.connect_network, self.disconnect_network = attachments.connect, attachments.disconnect
 
-        self.get = kit.store.get
-        self.list = Lister(kit, sizes).list
-        self.inspect = Inspector(kit, sizes).inspect
-        self.top = Top(kit).top
-        changes = Changes(kit, rootfs)
+        self.get = deps.store.get
+        self.list = Lister(deps, sizes).list
+        self.inspect = Inspector(deps, sizes).inspect
+        self.top = Top(deps).top
+        changes = Changes(deps, rootfs)
         self.changes, self.written = changes.changes, changes.written
-        self.stats = Stats(kit).read
-        self.export = Exporter(kit, rootfs).export
+        self.stats = Stats(deps).read
+        self.export = Exporter(deps, rootfs).export
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes
-        self.attach = Attacher(kit, logs).attach
+        self.attach = Attacher(deps, logs).attach
 
     async def start_up(self) -> None:
         """Load the records, adopt running containers, remove leftovers, start containers by their restart policies."""
-        log_config(self._kit.log_default, find_plugin=self._kit.find_log_plugin)
-        if self._kit.host.apparmor_default:
+        log_config(self._deps.log_default, find_plugin=self._deps.find_log_plugin)
+        if self._deps.host.apparmor_default:
             try:
-                await self._kit.disk.run(apparmor.load)
+                await self._deps.disk.run(apparmor.load)
             except Internal as error:  # each start of a container tries again
                 log.error("containers can't start without their profile error=%s", error.message)
-        elif self._kit.host.apparmor:
+        elif self._deps.host.apparmor:
             log.warning("AppArmor is on, but apparmor_parser is missing: containers have no profile of their own")
         await self._restorer.restore()
-        for container in self._kit.store.all():
-            self._shipping.begin(container)
+        for container in self._deps.store.all():
+            self._log_shipper.begin(container)
 
     async def close(self) -> None:
         """Stop watching; containers run on."""
-        await self._kit.owner.close()
+        await self._deps.owner.close()
         self._archiver.close()
         await self._rootfs.close()
-        self._kit.disk.close()
+        self._deps.disk.close()
 
     def logged_by(self, driver: str) -> list[str]:
         """The names of running containers whose log driver is this plugin."""
-        kit = self._kit
+        deps = self._deps
         return [
             each.record.name
-            for each in kit.store.all()
-            if each.running and kit.plugins.driver_name(each.record.host_config.log_config.type) == driver
+            for each in deps.store.all()
+            if each.running and deps.plugins.driver_name(each.record.host_config.log_config.type) == driver
         ]
 
     def upper(self, ref: str) -> Path:
         """The directory with the container's own files above its image, in overlayfs's form."""
-        return self._kit.layout.upper(self.get(ref).id)
+        return self._deps.layout.upper(self.get(ref).id)
 
     def states(self) -> Counter[str]:
         """How many containers are in each state."""
-        return Counter(each.record.status.value for each in self._kit.store.all() if not each.record.hidden)
+        return Counter(each.record.status.value for each in self._deps.store.all() if not each.record.hidden)
 
     def has_terminal(self, ref: str) -> bool:
         """The output of a container with a terminal is one stream, without frames."""

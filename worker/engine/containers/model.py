@@ -57,7 +57,7 @@ class MountRecord(Record, frozen=True, kw_only=True):
         """The record after the volume was filled."""
         return msgspec.structs.replace(self, copy_up=False)
 
-    def told(self) -> dict[str, str]:
+    def event_attributes(self) -> dict[str, str]:
         """What the event of its mounting says of it."""
         access = "true" if self.rw else "false"
         return {"destination": self.destination, "read/write": access, "propagation": self.propagation}
@@ -97,7 +97,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     """The removal under way takes the anonymous volumes, too."""
     hidden: bool = False
     """In no list, count or event; see `CreateOptions`."""
-    handed: list[str] = []
+    secret_paths: list[str] = msgspec.field(name="handed", default_factory=list)
     """Paths of secrets and configs, laid out at each start and kept nowhere (containers/rootfs/secrets.py)."""
 
     @property
@@ -115,7 +115,7 @@ def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> Con
     """A dead container in place of an unreadable record: listed with the reason, and removable with all its files.
     `taken` are the names of other containers."""
     fields = damaged.fields
-    name, image, created_ns = (_typed(fields.get(key), kind) for key, kind in _TOLD)
+    name, image, created_ns = (_typed(fields.get(key), kind) for key, kind in _EVENT_KEYS)
     return ContainerRecord(
         id=container_id,
         name=name if name and name not in taken else container_id,
@@ -130,7 +130,7 @@ def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> Con
     )
 
 
-_TOLD: tuple[tuple[str, Any], ...] = (("name", str), ("image_id", str), ("created_ns", int))
+_EVENT_KEYS: tuple[tuple[str, Any], ...] = (("name", str), ("image_id", str), ("created_ns", int))
 
 
 def _typed(value: Any, kind: Any) -> Any:

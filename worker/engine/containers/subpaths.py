@@ -27,13 +27,13 @@ from worker.engine.syscalls import mounts
 
 
 class Subpaths:
-    def __init__(self, places: Path, empty: Path, disk: Pool) -> None:
+    def __init__(self, directory: Path, empty: Path, disk: Pool) -> None:
         """
         Args:
-            places: a directory of the engine's own, below its exec root.
+            directory: a directory of the engine's own, below its exec root.
             empty: a directory without files, below the data root.
         """
-        self._places = places
+        self._directory = directory
         self._empty = empty
         self._disk = disk
 
@@ -44,30 +44,30 @@ class Subpaths:
         if not subpath:
             yield whole
             return
-        place = self._places / hex_id()
+        path = self._directory / hex_id()
         try:
-            await pathcalls.run(whole, partial(_mount, whole, subpath, place), undo=lambda _: _take_away(place))
-            yield place
+            await pathcalls.run(whole, partial(_mount, whole, subpath, path), undo=lambda _: _take_away(path))
+            yield path
         finally:
-            await to_its_end(self._disk.run(_take_away, place))
+            await to_its_end(self._disk.run(_take_away, path))
 
     @contextlib.asynccontextmanager
     async def image(self, layers: Sequence[Path], remap: Remap) -> AsyncIterator[Path]:
         """An image's files, read-only, for the length of a block. Containers keep what they have mounted."""
-        place = self._places / hex_id()
+        path = self._directory / hex_id()
         try:
-            await to_its_end(self._disk.run(_mount_image, layers, self._empty, place, remap))
-            yield place
+            await to_its_end(self._disk.run(_mount_image, layers, self._empty, path, remap))
+            yield path
         finally:
-            await to_its_end(self._disk.run(_take_away, place))
+            await to_its_end(self._disk.run(_take_away, path))
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
-        await self._disk.run(_sweep, self._places)
+        await self._disk.run(_sweep, self._directory)
 
 
-def _mount(whole: Path, subpath: str, place: Path) -> None:
-    place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+def _mount(whole: Path, subpath: str, location: Path) -> None:
+    location.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     root = os.open(whole, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         part = open_beneath(root, posixpath.normpath(subpath), os.O_PATH)
@@ -82,32 +82,32 @@ def _mount(whole: Path, subpath: str, place: Path) -> None:
         os.close(root)
     try:
         if stat.S_ISDIR(os.fstat(part).st_mode):
-            place.mkdir(mode=0o700)
+            location.mkdir(mode=0o700)
         else:
-            place.touch(mode=0o600)
-        mounts.bind(Path(f"/proc/thread-self/fd/{part}"), place, recursive=False)
+            location.touch(mode=0o600)
+        mounts.bind(Path(f"/proc/thread-self/fd/{part}"), location, recursive=False)
     finally:
         os.close(part)
 
 
-def _mount_image(layers: Sequence[Path], empty: Path, place: Path, remap: Remap) -> None:
-    place.mkdir(mode=0o700, parents=True)
+def _mount_image(layers: Sequence[Path], empty: Path, path: Path, remap: Remap) -> None:
+    path.mkdir(mode=0o700, parents=True)
     empty.mkdir(mode=0o755, exist_ok=True)
-    remap.readonly_overlay([empty, *layers], place)  # the kernel wants two layers or more
+    remap.readonly_overlay([empty, *layers], path)  # the kernel wants two layers or more
 
 
-def _take_away(place: Path) -> None:
+def _take_away(path: Path) -> None:
     """Idempotent."""
-    while mounts.umount(place):
+    while mounts.umount(path):
         pass
     with contextlib.suppress(FileNotFoundError):
-        if place.is_dir():
-            place.rmdir()
+        if path.is_dir():
+            path.rmdir()
         else:
-            place.unlink()
+            path.unlink()
 
 
-def _sweep(places: Path) -> None:
+def _sweep(directory: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
-        for name in os.listdir(places):
-            _take_away(places / name)
+        for name in os.listdir(directory):
+            _take_away(directory / name)

@@ -29,7 +29,7 @@ _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,199}")
 _SUFFIX = ".json"
 
 
-class Place(msgspec.Struct, frozen=True):
+class TableFiles(msgspec.Struct, frozen=True):
     """The files of a table."""
 
     root: Path
@@ -49,7 +49,7 @@ class Copy(NamedTuple):
     """The record in MessagePack."""
 
 
-class Mark(msgspec.Struct, frozen=True, kw_only=True):
+class MirrorPosition(msgspec.Struct, frozen=True, kw_only=True):
     """How far the files are."""
 
     sequence: int = 0
@@ -69,28 +69,28 @@ class _File(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     packed: str = ""
 
 
-class Copies:
-    """All files of a database. `places` names the tables with a place of their own; None: the table has no files,
+class Mirror:
+    """All files of a database. `table_files` names the tables with a place of their own; None: the table has no files,
     because other records tell its content."""
 
-    def __init__(self, home: Path, places: Mapping[str, Place | None] | None = None) -> None:
+    def __init__(self, home: Path, table_files: Mapping[str, TableFiles | None] | None = None) -> None:
         self._home = home
-        self._places = dict(places or {})
+        self._table_files = dict(table_files or {})
 
-    def place(self, table: str) -> Place | None:
+    def files_of(self, table: str) -> TableFiles | None:
         """The files of a table; None for a table without files."""
-        return self._places[table] if table in self._places else Place(self._home / table)
+        return self._table_files[table] if table in self._table_files else TableFiles(self._home / table)
 
     def put(self, table: str, key: str, value: bytes) -> None:
         """Write a record's file. Raises OSError. A record whose directory is missing gets no file.
 
         An abandoned directory with a file is being removed, and stays as it is; a new directory has no file yet.
         """
-        place = self.place(table)
-        if place is None:
+        table_files = self.files_of(table)
+        if table_files is None:
             return
-        path, document = _path(place, key), _document(table, key, value)
-        if place.inside:
+        path, document = _path(table_files, key), _document(table, key, value)
+        if table_files.inside:
             with suppress(FileNotFoundError):
                 if is_abandoned(path.parent):
                     if path.exists():
@@ -106,36 +106,36 @@ class Copies:
 
     def drop(self, table: str, key: str) -> None:
         """The record is gone. Raises OSError."""
-        place = self.place(table)
-        if place is None:
+        table_files = self.files_of(table)
+        if table_files is None:
             return
-        if place.inside:
-            abandon(place.root / key)
+        if table_files.inside:
+            abandon(table_files.root / key)
         else:
-            _path(place, key).unlink(missing_ok=True)
+            _path(table_files, key).unlink(missing_ok=True)
 
     def same(self, table: str, key: str, value: bytes) -> bool:
         """Whether the record's file is up to date; True for a record without a file."""
-        place = self.place(table)
-        if place is None or (place.inside and not (place.root / key).is_dir()):
+        table_files = self.files_of(table)
+        if table_files is None or (table_files.inside and not (table_files.root / key).is_dir()):
             return True
-        if place.inside and is_abandoned(place.root / key):
+        if table_files.inside and is_abandoned(table_files.root / key):
             return False
         try:
-            return _path(place, key).read_bytes() == _document(table, key, value)
+            return _path(table_files, key).read_bytes() == _document(table, key, value)
         except OSError:
             return False
 
     def get(self, table: str, key: str) -> bytes | None:
         """The record in its file; None if the file can't be read."""
-        place = self.place(table)
-        found = None if place is None else read(_path(place, key))
+        table_files = self.files_of(table)
+        found = None if table_files is None else read(_path(table_files, key))
         return found.value if found is not None and (found.table, found.key) == (table, key) else None
 
     def tables(self) -> list[str]:
         """Every table with a place for files."""
         found = {entry.name for entry in self._home.iterdir() if entry.is_dir()} if self._home.is_dir() else set()
-        return sorted(found | {table for table, place in self._places.items() if place is not None})
+        return sorted(found | {table for table, table_files in self._table_files.items() if table_files is not None})
 
     def every(self) -> Iterator[Copy | Path]:
         """All records with a file; the path of an unreadable file."""
@@ -149,19 +149,19 @@ class Copies:
             yield path if found is None or found.table != table else found
 
     def _files(self, table: str) -> list[Path]:
-        place = self.place(table)
-        if place is None or not place.root.is_dir():
+        table_files = self.files_of(table)
+        if table_files is None or not table_files.root.is_dir():
             return []
-        if not place.inside:
-            return sorted(path for path in place.root.iterdir() if path.suffix == _SUFFIX)
-        files = [entry / place.inside for entry in place.root.iterdir() if not is_abandoned(entry)]
+        if not table_files.inside:
+            return sorted(path for path in table_files.root.iterdir() if path.suffix == _SUFFIX)
+        files = [entry / table_files.inside for entry in table_files.root.iterdir() if not is_abandoned(entry)]
         return sorted(path for path in files if path.is_file())
 
     def tidy(self, table: str, keys: set[str]) -> None:
         """Remove the files of records that are gone. Files inside directories of records stay."""
-        place = self.place(table)
-        if place is not None and not place.inside:
-            known = {_path(place, key) for key in keys}
+        table_files = self.files_of(table)
+        if table_files is not None and not table_files.inside:
+            known = {_path(table_files, key) for key in keys}
             for path in self._files(table):
                 if path not in known:
                     path.unlink(missing_ok=True)
@@ -172,19 +172,19 @@ class Copies:
 
     def lasting(self, table: str) -> bool:
         """Whether the table's records have files, and mean something after a restart of the machine."""
-        place = self.place(table)
-        return place is not None and not place.fleeting
+        table_files = self.files_of(table)
+        return table_files is not None and not table_files.fleeting
 
-    def mark(self) -> Mark | None:
+    def mark(self) -> MirrorPosition | None:
         """The state of the files when the last of them was written; None if the state is unknown."""
-        return self.sheet("mark").read(Mark)
+        return self.mirror_file("mark").read(MirrorPosition)
 
-    def sheet(self, name: str) -> Sheet:
+    def mirror_file(self, name: str) -> MirrorFile:
         """A file about all other files."""
-        return Sheet(self._home / f"{name}{_SUFFIX}")
+        return MirrorFile(self._home / f"{name}{_SUFFIX}")
 
 
-class Sheet(msgspec.Struct, frozen=True):
+class MirrorFile(msgspec.Struct, frozen=True):
     """A small file of JSON with a checksum, written in place."""
 
     path: Path
@@ -234,13 +234,13 @@ def is_abandoned(directory: Path) -> bool:
         return False
 
 
-def _path(place: Place, key: str) -> Path:
-    if place.inside:
-        return place.root / key / place.inside
+def _path(table_files: TableFiles, key: str) -> Path:
+    if table_files.inside:
+        return table_files.root / key / table_files.inside
     name = key.removeprefix("sha256:")
     if not _PLAIN_NAME.fullmatch(name):
         name = "=" + hashlib.sha256(key.encode()).hexdigest()
-    return place.root / f"{name}{_SUFFIX}"
+    return table_files.root / f"{name}{_SUFFIX}"
 
 
 def _document(table: str, key: str, value: bytes) -> bytes:

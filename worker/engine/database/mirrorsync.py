@@ -14,7 +14,7 @@ import msgspec
 
 from worker.engine.database import file as database
 from worker.engine.database.file import Change
-from worker.engine.database.mirror import Copies, Mark
+from worker.engine.database.mirror import Mirror, MirrorPosition
 
 log = logging.getLogger(__name__)
 
@@ -22,10 +22,10 @@ FILED_AT_ONCE = 100
 """Files looked at in one go, which takes a millisecond or two."""
 
 
-class Filing:
+class MirrorSync:
     """For a single database. Blocking, and only for the thread of the database's writer."""
 
-    def __init__(self, copies: Copies) -> None:
+    def __init__(self, copies: Mirror) -> None:
         self._copies = copies
         self._filed: set[tuple[str, str]] = set()
         """Table and key of each lasting record with a file."""
@@ -41,8 +41,8 @@ class Filing:
     def written(self, changes: Iterable[Change], *, fleeting: bool) -> None:
         """The database has these changes; `flush` writes their files."""
         for table, key, value in changes:
-            place = self._copies.place(table)
-            if place is not None and (place.fleeting or not fleeting):
+            table_files = self._copies.files_of(table)
+            if table_files is not None and (table_files.fleeting or not fleeting):
                 self._due[table, key] = value
 
     def flush(self, sequence: int) -> None:
@@ -72,8 +72,8 @@ class Filing:
 
     def _mark(self, sequence: int) -> None:
         try:
-            mark = Mark(sequence=sequence, count=len(self._filed), complete=not self._due)
-            self._copies.sheet("mark").write(msgspec.json.encode(mark))
+            position = MirrorPosition(sequence=sequence, count=len(self._filed), complete=not self._due)
+            self._copies.mirror_file("mark").write(msgspec.json.encode(position))
             self._mark_fails = False
         except OSError as error:
             if not self._mark_fails:

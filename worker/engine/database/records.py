@@ -24,7 +24,7 @@ import msgspec
 from api.errors import Internal
 from base.offload import Pool
 from base.supervise import TaskOwner
-from worker.engine.database.mirror import Copies, Place
+from worker.engine.database.mirror import Mirror, TableFiles
 from worker.engine.database.recovery import Recovery
 from worker.engine.database.writer import Writer
 
@@ -72,16 +72,16 @@ class Records:
     def __init__(
         self,
         path: Path,
-        places: Mapping[str, Place | None] | None = None,
+        table_files: Mapping[str, TableFiles | None] | None = None,
         traces: Sequence[Path] = (),
         spare: Path | None = None,
     ) -> None:
-        """`places`: see `Copies`. `traces`: directories with content only while there are records. `spare`: a
+        """`table_files`: see `Mirror`. `traces`: directories with content only while there are records. `spare`: a
         directory on another disk, for changes that a full disk refuses."""
         self._pool = Pool("engine-db", 1)
         self._owner = TaskOwner("records")
         self._path = path
-        self._writer = Writer(path, Copies(path.parent / "records", places), traces, spare)
+        self._writer = Writer(path, Mirror(path.parent / "records", table_files), traces, spare)
         self._flushing = False
         """A flush of second copies is about to come."""
         self._catching_up = False

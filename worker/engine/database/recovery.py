@@ -18,11 +18,11 @@ import msgspec
 
 from base.mirroredfile import aside_name
 from worker.engine.database import file as database
-from worker.engine.database.mirror import Copies, Copy, Mark
+from worker.engine.database.mirror import Copy, Mirror, MirrorPosition
 
 log = logging.getLogger(__name__)
 
-_SHEET = "recovery"
+_MIRROR_FILE = "recovery"
 DAMAGED, MISSING, EMPTY, OLDER = "damaged", "missing", "empty", "older"
 
 
@@ -48,33 +48,33 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def open_or_rebuild(
-    path: Path, copies: Copies, traces: Iterable[Path] = ()
+    path: Path, copies: Mirror, traces: Iterable[Path] = ()
 ) -> tuple[sqlite3.Connection, Recovery | None]:
     """The database, and its last rebuild. `traces`: directories with content only while there are records.
 
     Raises sqlite3.Error, and OSError for a failing disk.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
-    mark = copies.mark()
-    reason, detail = _judged(path, mark)
-    if reason in (MISSING, EMPTY) and mark is None and not any(map(_filled, traces)) and not copies.any():
+    position = copies.mark()
+    reason, detail = _judged(path, position)
+    if reason in (MISSING, EMPTY) and position is None and not any(map(_filled, traces)) and not copies.any():
         reason = ""  # the first start ever
     if reason:
-        recovery = _rebuild(path, copies, mark, reason, detail)
-        copies.sheet(_SHEET).write(msgspec.json.encode(recovery))
+        recovery = _rebuild(path, copies, position, reason, detail)
+        copies.mirror_file(_MIRROR_FILE).write(msgspec.json.encode(recovery))
         return database.connect(path), recovery
     return database.connect(path), last_recovery(copies)
 
 
-def last_recovery(copies: Copies) -> Recovery | None:
+def last_recovery(copies: Mirror) -> Recovery | None:
     """None for a database without any rebuild."""
-    return copies.sheet(_SHEET).read(Recovery)
+    return copies.mirror_file(_MIRROR_FILE).read(Recovery)
 
 
-def settle(copies: Copies, recovery: Recovery) -> Recovery:
+def settle(copies: Mirror, recovery: Recovery) -> Recovery:
     """An operator accepts the loss of records. Raises OSError."""
     settled = msgspec.structs.replace(recovery, whole=True)
-    copies.sheet(_SHEET).write(msgspec.json.encode(settled))
+    copies.mirror_file(_MIRROR_FILE).write(msgspec.json.encode(settled))
     return settled
 
 
@@ -82,7 +82,7 @@ def _filled(directory: Path) -> bool:
     return directory.is_dir() and any(directory.iterdir())
 
 
-def _judged(path: Path, mark: Mark | None) -> tuple[str, str]:
+def _judged(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
     """The reason to rebuild the file, with SQLite's words for damage; empty for a good file."""
     if not path.exists():
         return MISSING, ""
@@ -92,7 +92,7 @@ def _judged(path: Path, mark: Mark | None) -> tuple[str, str]:
         with closing(database.connect(path)) as db:
             if fault := database.fault(db):
                 return DAMAGED, fault
-            behind = mark is not None and database.sequence(db) < mark.sequence
+            behind = position is not None and database.sequence(db) < position.sequence
     except sqlite3.Error as error:
         if not database.is_damage(error):
             raise
@@ -100,7 +100,7 @@ def _judged(path: Path, mark: Mark | None) -> tuple[str, str]:
     return (OLDER if behind else ""), ""
 
 
-def _rebuild(path: Path, copies: Copies, mark: Mark | None, reason: str, detail: str) -> Recovery:
+def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason: str, detail: str) -> Recovery:
     before = last_recovery(copies)
     kept = database.set_aside(path, aside_name(path, reason).name)
     unreadable: list[str] = []
@@ -111,12 +111,12 @@ def _rebuild(path: Path, copies: Copies, mark: Mark | None, reason: str, detail:
         else:
             unreadable.append(str(each))
     lasting = sum(1 for table, _ in rows if copies.lasting(table))
-    whole = mark is not None and mark.complete and lasting == mark.count and not unreadable
+    whole = position is not None and position.complete and lasting == position.count and not unreadable
     whole = whole and (before is None or before.whole)  # records lost earlier are still missing
     if not whole and kept:
         for table, key, value in database.salvage(kept[0]):
             rows.setdefault((table, key), value)
-    _build(path, rows, mark.sequence if mark is not None else 0)
+    _build(path, rows, position.sequence if position is not None else 0)
     found = dict(Counter(table for table, _ in rows))
     log.error(
         "records rebuilt from their second copies file=%s reason=%s%s kept=%s found=%s%s",

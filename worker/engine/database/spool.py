@@ -29,7 +29,7 @@ class _File(msgspec.Struct, frozen=True):
     waiting: list[Waiting]
 
 
-class Late:
+class Spool:
     """For a single database. Blocking. `path`: the file; None: the changes wait in memory only."""
 
     def __init__(self, path: Path | None) -> None:

@@ -13,10 +13,10 @@ from pathlib import Path
 from api.errors import Internal
 from base import diskerrors, faultpoint
 from worker.engine.database import file as database
-from worker.engine.database.mirror import Copies, Copy
-from worker.engine.database.mirrorsync import Filing
+from worker.engine.database.mirror import Copy, Mirror
+from worker.engine.database.mirrorsync import MirrorSync
 from worker.engine.database.recovery import Recovery, last_recovery, open_or_rebuild, settle
-from worker.engine.database.spool import Late
+from worker.engine.database.spool import Spool
 
 log = logging.getLogger(__name__)
 
@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 class Writer:
     """For a single database."""
 
-    def __init__(self, path: Path, copies: Copies, traces: Sequence[Path], spare: Path | None) -> None:
+    def __init__(self, path: Path, copies: Mirror, traces: Sequence[Path], spare: Path | None) -> None:
         self._path = path
         self._db: sqlite3.Connection | None = None
         self._copies = copies
-        self._filing = Filing(copies)
+        self._filing = MirrorSync(copies)
         self._traces = traces
-        self._late = Late(spare / hashlib.sha256(os.fsencode(path)).hexdigest()[:12] if spare is not None else None)
+        self._late = Spool(spare / hashlib.sha256(os.fsencode(path)).hexdigest()[:12] if spare is not None else None)
         self._spare = spare
         self._aside = False
         """`db` is a copy in memory, for the disk can't be written."""
@@ -53,7 +53,7 @@ class Writer:
         try:
             self._db, self.recovery = open_or_rebuild(self._path, self._copies, self._traces)
         except (sqlite3.Error, OSError) as error:
-            words = diskerrors.told(error) if diskerrors.fails(error) else f"{self._path}: {error}"
+            words = diskerrors.describe(error) if diskerrors.fails(error) else f"{self._path}: {error}"
             if not diskerrors.fails(error) or self._spare is None or not self._path.exists():
                 raise Internal(words) from error
             log.error("records are read, and written later path=%s reason=%s", self._path, words)
@@ -98,10 +98,10 @@ class Writer:
             self._commit([*(each.change for each in waiting), *changes], synced=synced)
         except sqlite3.Error as error:
             if not late or not diskerrors.fails(error):
-                words = diskerrors.told(error) if diskerrors.fails(error) else f"{self._path}: {error}"
+                words = diskerrors.describe(error) if diskerrors.fails(error) else f"{self._path}: {error}"
                 raise Internal(words) from error
             if not waiting and not self._aside:
-                log.error("records are written later, for the disk refuses them reason=%s", diskerrors.told(error))
+                log.error("records are written later, for the disk refuses them reason=%s", diskerrors.describe(error))
             self._late.keep(changes, self._sequence, fleeting=fleeting)
             return False
         faultpoint.reach_records(tables, "after")
@@ -137,7 +137,7 @@ class Writer:
         self._filing.flush(self._sequence)
 
     def look(self, table: str, after: str, damaged: Collection[str]) -> str:
-        """See `Filing.look`."""
+        """See `MirrorSync.look`."""
         return self._filing.look(self.db, table, after, damaged)
 
     def copy(self, table: str, key: str) -> bytes | None:

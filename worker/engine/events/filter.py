@@ -37,8 +37,8 @@ def _agrees(name: str, values: Sequence[str], message: EventMessage, whole_names
 
 def _is_actor(message: EventMessage, wanted: str, whole_name: bool) -> bool:
     """By id or name (with or without the slash), or by a prefix of either: nothing is a prefix of all."""
-    name, asked = message.actor.attributes.get("name", ""), wanted.removeprefix("/")
-    named = name == asked if whole_name else name.startswith(asked)
+    name, requested = message.actor.attributes.get("name", ""), wanted.removeprefix("/")
+    named = name == requested if whole_name else name.startswith(requested)
     return message.actor.id.startswith(wanted) or named
 
 

@@ -22,9 +22,9 @@ def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode
         name = ahead.pop(0)
         if name in ("", "."):
             continue
-        place = f"{done}/{name}"
+        location = f"{done}/{name}"
         try:
-            os.close(open_in_root(root, place, os.O_PATH | os.O_DIRECTORY))
+            os.close(open_in_root(root, location, os.O_PATH | os.O_DIRECTORY))
         except FileNotFoundError:
             parent = open_directory(root, done or "/")
             try:
@@ -32,7 +32,7 @@ def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode
                 if link is not None:
                     links += 1
                     if links > _LINKS_MAX:
-                        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), place) from None
+                        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), location) from None
                     ahead = link.split("/") + ahead
                     done = "" if link.startswith("/") else done
                     continue
@@ -41,7 +41,7 @@ def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode
                 os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
             finally:
                 os.close(parent)
-        done = place
+        done = location
 
 
 def _link(parent: int, name: str) -> str | None:

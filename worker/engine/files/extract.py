@@ -18,7 +18,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from worker.engine.files import limits, tarstream
-from worker.engine.files.freespace import Room
+from worker.engine.files.freespace import FreeSpace
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tarstream import Member, Readable, TarReader
 from worker.engine.files.tree import chmod_at, remove_at, write_all
@@ -101,7 +101,7 @@ class _Extraction:
     def __init__(self, root: int, options: ExtractOptions) -> None:
         self._root = root
         self._options = options
-        self._room = None if options.may_fill else Room(root)
+        self._free_space = None if options.may_fill else FreeSpace(root)
         self._parent_path: str | None = None
         self._parent = -1
         self._directory_times: dict[str, int] = {}
@@ -170,8 +170,8 @@ class _Extraction:
             if member.kind == tarstream.DIRECTORY and self._options.whiteouts:
                 self._attributes_of_root(member)
             return
-        if self._room is not None:
-            self._room.take(member.size)
+        if self._free_space is not None:
+            self._free_space.take(member.size)
         path = self._placed(path)
         above, _, name = path.rpartition("/")
         if self._options.whiteouts and name.startswith(_WHITEOUT):
@@ -185,7 +185,7 @@ class _Extraction:
                 self._file(parent, name, member, reader)
                 return
         there = self._stat(parent, name)
-        if there is not None and not self._make_room(parent, name, member, there):
+        if there is not None and not self._clear_path(parent, name, member, there):
             self._attributes(parent, name, member, path)
             return
         if member.kind == tarstream.FILE:
@@ -219,7 +219,7 @@ class _Extraction:
         except FileNotFoundError:
             return None
 
-    def _make_room(self, parent: int, name: str, member: Member, there: os.stat_result) -> bool:
+    def _clear_path(self, parent: int, name: str, member: Member, there: os.stat_result) -> bool:
         """Remove the entry in the way; False if the member is a directory and a directory exists already."""
         was_directory, is_directory = stat.S_ISDIR(there.st_mode), member.kind == tarstream.DIRECTORY
         if was_directory and is_directory:

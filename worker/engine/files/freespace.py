@@ -33,11 +33,11 @@ def kept(size: int) -> int:
     return min(size // KEPT_SHARE, KEPT_MAX)
 
 
-class Room:
+class FreeSpace:
     """The free room on the disk of a directory or an open file, for one writer."""
 
-    def __init__(self, place: Path | int) -> None:
-        self._place = place
+    def __init__(self, path: Path | int) -> None:
+        self._target = path
         self._left = 0
 
     def take(self, size: int) -> None:
@@ -45,7 +45,7 @@ class Room:
         self._left -= size + _ENTRY
         if self._left >= 0:
             return
-        disk = os.statvfs(self._place)
+        disk = os.statvfs(self._target)
         free = disk.f_bavail * disk.f_frsize - kept(disk.f_blocks * disk.f_frsize)
         if disk.f_blocks and size + _ENTRY > free:  # some file systems don't know their size
             raise WouldFill(size)

@@ -40,7 +40,7 @@ class _Intake(io.RawIOBase):
     def __init__(self) -> None:
         super().__init__()
         self._loop = asyncio.get_running_loop()
-        self._room = asyncio.Event()
+        self._capacity = asyncio.Event()
         self._changed = threading.Condition()
         self._waiting: deque[memoryview] = deque()
         self._ended = False
@@ -48,9 +48,9 @@ class _Intake(io.RawIOBase):
 
     async def put(self, data: bytes) -> None:
         while len(self._waiting) >= _WAITING_MAX:
-            self._room.clear()
+            self._capacity.clear()
             if len(self._waiting) >= _WAITING_MAX:
-                await self._room.wait()
+                await self._capacity.wait()
         with self._changed:
             self._waiting.append(memoryview(data))
             self._changed.notify()
@@ -81,7 +81,7 @@ class _Intake(io.RawIOBase):
                 self._waiting[0] = block[size:]
                 return size
             self._waiting.popleft()
-        self._loop.call_soon_threadsafe(self._room.set)
+        self._loop.call_soon_threadsafe(self._capacity.set)
         return size
 
 

@@ -90,7 +90,7 @@ class Copying(msgspec.Struct, frozen=True):
     """Source and copy are upper directories of overlayfs: entries hiding layers below come along."""
     owner: Callable[[int, int], tuple[int, int]] = lambda uid, gid: (uid, gid)
     """From the original's owner to the copy's."""
-    tell: Callable[[int], None] | None = None
+    on_progress: Callable[[int], None] | None = None
     """Hears of the bytes of each file."""
 
 
@@ -151,8 +151,8 @@ class _Copier:
         times = (info.st_atime_ns, info.st_mtime_ns)
         look = Attributes(self._how.owner(info.st_uid, info.st_gid), stat.S_IMODE(info.st_mode), times)
         copy_entry(source, name, target, name, info, look)
-        if self._how.tell is not None:
-            self._how.tell(info.st_size)
+        if self._how.on_progress is not None:
+            self._how.on_progress(info.st_size)
 
     def _xattrs(self, source: str, target: str) -> None:
         copy_xattrs(source, target)

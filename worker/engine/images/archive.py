@@ -192,14 +192,14 @@ class Archive:
 
     def _documents(self, index: str, here: Sequence[Descriptor], image: Descriptor) -> tuple[str, ...]:
         """See `ArchivedImage.documents`. `here`: what the index names and the archive has."""
-        found, room = [self._get(index), self._get(self._blob(image.digest))], limits.STATEMENTS_MAX
+        found, remaining = [self._get(index), self._get(self._blob(image.digest))], limits.STATEMENTS_MAX
         for each in here:
             if subject_of(each) == image.digest:
                 manifest = parse_manifest(self._read(self._blob(each.digest)))
                 parts = [each, *([manifest.config] if manifest.config is not None else []), *manifest.layers]
                 files = [file for part in parts if (file := self._find(self._blob(part.digest))) is not None]
-                room -= sum(file.size for file in files)
-                found += files if room >= 0 else []
+                remaining -= sum(file.size for file in files)
+                found += files if remaining >= 0 else []
         return tuple(part.digest for part in found)
 
     def _oci_image(self, manifest: Manifest, references: tuple[Reference, ...]) -> ArchivedImage:

@@ -63,12 +63,14 @@ def statement(attestation: Attestation, subjects: Sequence[Subject]) -> bytes:
     )
 
 
-def attach(digest: str, references: Sequence[Reference], platform: Platform, told: Sequence[Attestation]) -> Attached:
+def attach(
+    digest: str, references: Sequence[Reference], platform: Platform, attestations: Sequence[Attestation]
+) -> Attached:
     """Statements about the image whose manifest has this digest. `references`: the image's names."""
     names = [package_url(reference, platform) for reference in references] or [_NAMELESS]
     subjects = [Subject(name, digest.removeprefix("sha256:")) for name in names]
     layers, blobs = [], {}
-    for each in told:
+    for each in attestations:
         raw = statement(each, subjects)
         blobs[_digest(raw)] = raw
         layers.append({**_described(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": each.kind}})
@@ -99,8 +101,8 @@ def statements_in(attached: Attached) -> list[Attestation]:
     found = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
-            told = msgspec.json.decode(attached.blobs[layer["digest"]], type=_Statement)
-            found.append(Attestation(told.kind, bytes(told.predicate), ""))
+            attestations = msgspec.json.decode(attached.blobs[layer["digest"]], type=_Statement)
+            found.append(Attestation(attestations.kind, bytes(attestations.predicate), ""))
     return found
 
 

@@ -14,17 +14,17 @@ from base.offload import Pool
 from worker.engine.images.blobs import BlobStore
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.model import Index, ReferenceRecord, StatementRecord, platform_of
-from worker.engine.images.originalindex import Came, Origin, read_origin
+from worker.engine.images.originalindex import Origin, OriginalManifest, read_origin
 
 log = logging.getLogger(__name__)
 
 
-class Behind(msgspec.Struct, frozen=True):
+class TagTarget(msgspec.Struct, frozen=True):
     """All that a name stands for."""
 
     images: Mapping[str, str]
     """By platform."""
-    told: Mapping[str, Sequence[Attestation]] = msgspec.field(default_factory=dict)
+    attestations: Mapping[str, Sequence[Attestation]] = msgspec.field(default_factory=dict)
     """Attestations of builds on this host, by image."""
     origin: Origin | None = None
 
@@ -32,9 +32,13 @@ class Behind(msgspec.Struct, frozen=True):
     def is_index(self) -> bool:
         """Whether a single manifest can't say it."""
         only = next(iter(self.images.values()))
-        return len(self.images) > 1 or bool(self.told) or (self.origin is not None and self.origin.is_more_than(only))
+        return (
+            len(self.images) > 1
+            or bool(self.attestations)
+            or (self.origin is not None and self.origin.is_more_than(only))
+        )
 
-    def came(self, image: str) -> Came | None:
+    def came(self, image: str) -> OriginalManifest | None:
         """The manifest that an image came with."""
         return self.origin.images.get(image) if self.origin is not None else None
 
@@ -73,12 +77,12 @@ class StatementStore(msgspec.Struct, frozen=True):
                 found.setdefault(image, []).append(Attestation(each.kind, predicate, each.file))
         return found
 
-    async def behind(self, name: ReferenceRecord) -> Behind:
+    async def behind(self, name: ReferenceRecord) -> TagTarget:
         """All that a name stands for."""
         own, documents = name.image, name.documents
         images = name.platforms or {str(platform_of(self.index.configs[own]).usual): own}
         origin = await self.disk.run(read_origin, documents, self.blobs.read) if documents else None
-        return Behind(images, await self._read(name.statements), origin)
+        return TagTarget(images, await self._read(name.statements), origin)
 
     def drop(self, old: Collection[str]) -> None:
         """Remove blobs of a name that changed or went (`Index.blobs_of`), unless another name has them, too."""

@@ -16,10 +16,10 @@ from pathlib import Path
 from types import TracebackType
 
 from api.errors import InvalidArgument
-from worker.engine.files.freespace import Room
+from worker.engine.files.freespace import FreeSpace
 from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.writeback import begin_writeback
-from worker.engine.images.growingfile import Arriving
+from worker.engine.images.growingfile import GrowingFile
 
 _STEP = 8 << 20
 """After so many bytes the disk may go on."""
@@ -39,7 +39,7 @@ class BlobWriter:
         self._path = store.spool()
         self._closed = False
         self._hash = hashlib.sha256()
-        self._arriving: Arriving | None = None
+        self._arriving: GrowingFile | None = None
         self.size = 0
 
     def _open(self) -> BufferedWriter:
@@ -51,13 +51,13 @@ class BlobWriter:
 
     def expect(self, size: int) -> None:
         """Say how large the blob will be. Raises OSError if the disk has no room for the blob."""
-        Room(self._store.temporary).take(size)
+        FreeSpace(self._store.temporary).take(size)
 
-    def arriving(self) -> Arriving:
+    def arriving(self) -> GrowingFile:
         """The blob for a reader in another thread, while it is written. The blob is proven only by `commit`."""
         with self._lock:
             self._open()
-            self._arriving = Arriving(self._path)
+            self._arriving = GrowingFile(self._path)
             return self._arriving
 
     def write(self, data: bytes, /) -> int:
@@ -66,7 +66,7 @@ class BlobWriter:
             file = self._open()
             if self.size // _STEP != (self.size + len(data)) // _STEP:  # small ones are written while there is any room
                 begin_writeback(file.fileno())
-                Room(file.fileno()).take(0)
+                FreeSpace(file.fileno()).take(0)
             written = file.write(data)
             self._hash.update(data)
             self.size += len(data)

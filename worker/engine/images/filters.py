@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument
-from api.wire.filters import matches_labels, truth
+from api.wire.filters import boolean_filter, matches_labels
 from api.wire.pruning import moment
 from base.clock import parse_time
 from worker.engine.images.model import ImageConfig, ImageRecord, Index, labels_of
@@ -21,7 +21,7 @@ def matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, now_n
 
     Raises: NotFound for an unknown image in `before` or `since`, InvalidArgument for an impossible value.
     """
-    dangling = truth(filters, "dangling")
+    dangling = boolean_filter(filters, "dangling")
     patterns = [glob(pattern) for pattern in [*filters.get("reference", ()), *([name] if name else [])]]
     before = [created_ns(index.configs[index.get(text)]) for text in filters.get("before", ())]
     before += [moment(text, now_ns) for text in filters.get("until", ())]

@@ -10,7 +10,7 @@ from pathlib import Path
 from api.errors import Cancelled
 
 
-class Arriving(io.RawIOBase):
+class GrowingFile(io.RawIOBase):
     """A growing file for one reader. A read waits until the file has enough bytes, or is whole.
 
     The writer calls `grow` and `end`; the reader closes the file.

@@ -21,7 +21,7 @@ Progress = Callable[[int], None]
 """Told how many compressed bytes were read so far."""
 
 
-class Maker(Protocol):
+class LayerUnpacker(Protocol):
     """Makes layers of blobs, in the eyes of an ingestion (`unpacking.Unpacker`)."""
 
     async def unpack(
@@ -35,7 +35,7 @@ class Maker(Protocol):
     ) -> LayerRecord: ...
 
 
-class Keeper(Protocol):
+class LayerStore(Protocol):
     """The store, in the eyes of an ingestion (`store.ImageStore`)."""
 
     pins: Counter[str]
@@ -44,7 +44,7 @@ class Keeper(Protocol):
     index: Index
 
     @property
-    def unpacker(self) -> Maker: ...
+    def unpacker(self) -> LayerUnpacker: ...
 
     async def register(
         self,
@@ -65,7 +65,7 @@ class Keeper(Protocol):
 class Ingestion:
     """Builds up an image, layer by layer, lowest first. Its layers and blobs are safe from collection until the end."""
 
-    def __init__(self, store: Keeper) -> None:
+    def __init__(self, store: LayerStore) -> None:
         self._store = store
         self.layers: list[LayerRecord] = []
         self.pinned: list[str] = []

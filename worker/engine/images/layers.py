@@ -24,7 +24,7 @@ from worker.engine.files.compression import LayerReader, format_of
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.tree import remove_tree
-from worker.engine.images.growingfile import Arriving
+from worker.engine.images.growingfile import GrowingFile
 
 _TEMPORARY = "tmp-"
 
@@ -112,7 +112,7 @@ class LayerStore:
         with open(blob, "rb") as file:
             return self._unpack(file, known, expected, stop, progress)
 
-    def unpack_arriving(self, blob: Arriving, expected: str, stop: threading.Event) -> Unpacked:
+    def unpack_arriving(self, blob: GrowingFile, expected: str, stop: threading.Event) -> Unpacked:
         """Unpack a blob while it is written. Raises the errors of `unpack`, and Cancelled if the blob will not be
         whole."""
         file: io.BufferedReader = io.BufferedReader(blob, limits.CHUNK)
@@ -159,7 +159,7 @@ class LayerStore:
             raise
         return Unpacked(home, diff_id, size, tar_size)
 
-    def place(self, unpacked: Unpacked, chain: str) -> None:
+    def install(self, unpacked: Unpacked, chain: str) -> None:
         """Give a layer its name."""
         try:
             os.rename(unpacked.home, self._home(chain))

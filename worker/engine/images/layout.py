@@ -17,7 +17,7 @@ import msgspec
 from api.types.build import Attestation
 from worker.engine.images.manifest import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
 from worker.engine.images.model import LayerRecord
-from worker.engine.images.originalindex import Origin, entry_again, index_again, told_again
+from worker.engine.images.originalindex import Origin, attestations_again, entry_again, index_again
 from worker.engine.images.platforms import parse_platform
 from worker.engine.images.reference import Reference
 from worker.engine.images.save import SavedImage, blob_content, header, layer_content, small_file, whole_archive
@@ -30,17 +30,17 @@ Attestations = Mapping[str, Sequence[Attestation]]
 """Statements about images, by the image's id."""
 
 
-class Several(msgspec.Struct, frozen=True):
+class MultiManifest(msgspec.Struct, frozen=True):
     """What a tag stands for that is more than an image: several platforms, or an image with statements."""
 
     images: Mapping[str, SavedImage]
     """By platform."""
-    told: Attestations = msgspec.field(default_factory=dict)
+    attestations: Attestations = msgspec.field(default_factory=dict)
     origin: Origin | None = None
 
 
 def write_layout(
-    images: Sequence[SavedImage], several: Mapping[Reference | None, Several] | None = None
+    images: Sequence[SavedImage], several: Mapping[Reference | None, MultiManifest] | None = None
 ) -> Iterator[bytes]:
     """The archive in pieces. Shared blobs are written once.
 
@@ -50,7 +50,7 @@ def write_layout(
     return whole_archive(_pieces(images, several or {}))
 
 
-def _pieces(images: Sequence[SavedImage], several: Mapping[Reference | None, Several]) -> Iterator[bytes]:
+def _pieces(images: Sequence[SavedImage], several: Mapping[Reference | None, MultiManifest]) -> Iterator[bytes]:
     written: set[str] = set()
     index: list[dict[str, Any]] = []
     entries: list[dict[str, Any]] = []
@@ -90,7 +90,7 @@ def _pieces(images: Sequence[SavedImage], several: Mapping[Reference | None, Sev
 
 
 def _platforms(
-    several: Several, names: Sequence[Reference], written: set[str]
+    several: MultiManifest, names: Sequence[Reference], written: set[str]
 ) -> Generator[bytes, None, dict[str, Any]]:
     """Write the images and their index; returns the descriptor of the index. `names`: of all these images."""
     manifests: list[Mapping[str, Any]] = []
@@ -100,7 +100,7 @@ def _platforms(
         digest, where = found["digest"], parse_platform(platform)
         came = several.origin.images.get(image.id) if several.origin is not None else None
         manifests.append(entry_again(came, digest, found["size"], where))
-        for more in told_again(came, digest, names, where, several.told.get(image.id, ())):
+        for more in attestations_again(came, digest, names, where, several.attestations.get(image.id, ())):
             for raw in (*more.blobs.values(), more.manifest):
                 yield from _document(OCI_MANIFEST, raw, written)
             attached.append(more.entry)

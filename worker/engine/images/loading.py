@@ -121,8 +121,8 @@ class Loader:
                     await self._store.add_reference(reference, behind)
         for reference, old in replaced.items():
             if old and old != loaded:
-                told = f"The image {reference.familiar()} already exists, renaming the old one with ID {old} to empty"
-                report({"stream": f"{told} string\n"})
+                text = f"The image {reference.familiar()} already exists, renaming the old one with ID {old} to empty"
+                report({"stream": f"{text} string\n"})
         self._store.publish("load", loaded, loaded)
         for reference in references:
             report({"stream": f"Loaded image: {reference.familiar()}\n"})

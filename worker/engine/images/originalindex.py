@@ -16,7 +16,7 @@ from worker.engine.images.platforms import Platform
 from worker.engine.images.reference import Reference
 
 
-class Came(msgspec.Struct, frozen=True):
+class OriginalManifest(msgspec.Struct, frozen=True):
     """The manifest that an image came with."""
 
     raw: bytes
@@ -25,7 +25,7 @@ class Came(msgspec.Struct, frozen=True):
     entry: Mapping[str, Any]
     """The manifest, as the index names it."""
     layers: Sequence[Descriptor]
-    told: Sequence[Attached]
+    attestations: Sequence[Attached]
 
     def names(self, blobs: Sequence[tuple[str, int]]) -> bool:
         """Whether these are the layers of the manifest, by digest and size: a layer may be here in another
@@ -39,14 +39,14 @@ class Origin(msgspec.Struct, frozen=True):
     raw: bytes
     kind: str
     entries: Sequence[Mapping[str, Any]]
-    images: Mapping[str, Came]
+    images: Mapping[str, OriginalManifest]
     """By image."""
 
     def is_more_than(self, image: str) -> bool:
         """Whether an index says more about the image than its manifest alone: there are statements, or the image is all
         that the index has."""
         came = self.images.get(image)
-        return came is not None and (bool(came.told) or len(self.entries) == 1)
+        return came is not None and (bool(came.attestations) or len(self.entries) == 1)
 
 
 def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origin | None:
@@ -66,7 +66,7 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
     index = parse_manifest(raw)
     entries = msgspec.json.decode(raw)["manifests"]
     found: dict[str, tuple[Mapping[str, Any], bytes]] = {}
-    told: dict[str, list[Attached]] = {}
+    attestations: dict[str, list[Attached]] = {}
     for descriptor, named in zip(index.manifests, entries, strict=True):
         document = find(descriptor.digest)
         if document is None:
@@ -78,17 +78,19 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
         parts = [*([manifest.config] if manifest.config is not None else []), *manifest.layers]
         blobs = {part.digest: blob for part in parts if (blob := find(part.digest)) is not None}
         if all(part.digest in blobs for part in parts):
-            told.setdefault(subject, []).append(Attached(blobs, document, named))
-    images: dict[str, Came] = {}
+            attestations.setdefault(subject, []).append(Attached(blobs, document, named))
+    images: dict[str, OriginalManifest] = {}
     for digest, (named, document) in found.items():
         manifest = parse_manifest(document)
         if manifest.config is not None:
             kind = manifest.mediaType or OCI_MANIFEST
-            images[manifest.config.digest] = Came(document, kind, named, manifest.layers, told.get(digest, ()))
+            images[manifest.config.digest] = OriginalManifest(
+                document, kind, named, manifest.layers, attestations.get(digest, ())
+            )
     return Origin(raw, index.mediaType or OCI_INDEX, entries, images)
 
 
-def entry_again(came: Came | None, digest: str, size: int, platform: Platform) -> Mapping[str, Any]:
+def entry_again(came: OriginalManifest | None, digest: str, size: int, platform: Platform) -> Mapping[str, Any]:
     """An index's entry for an image whose manifest has this digest: the original entry, if it names this manifest."""
     return came.entry if came is not None and came.entry["digest"] == digest else entry(digest, size, platform)
 
@@ -100,13 +102,17 @@ def index_again(origin: Origin | None, entries: Sequence[Mapping[str, Any]]) -> 
     return index_of(entries), OCI_INDEX
 
 
-def told_again(
-    came: Came | None, digest: str, names: Sequence[Reference], platform: Platform, told: Sequence[Attestation]
+def attestations_again(
+    came: OriginalManifest | None,
+    digest: str,
+    names: Sequence[Reference],
+    platform: Platform,
+    attestations: Sequence[Attestation],
 ) -> Sequence[Attached]:
     """The statements about an image whose manifest has this digest, as manifests. Statements that came with the image
-    stay as they are, unless the image has another manifest now. `told`: statements of a build on this host."""
-    if came is not None and came.told and came.entry["digest"] == digest:
-        return came.told
-    if came is not None and not told:
-        told = [each for attached in came.told for each in statements_in(attached)]
-    return [attach(digest, names, platform, told)] if told else ()
+    stay as they are, unless the image has another manifest now. `attestations`: statements of a build on this host."""
+    if came is not None and came.attestations and came.entry["digest"] == digest:
+        return came.attestations
+    if came is not None and not attestations:
+        attestations = [each for attached in came.attestations for each in statements_in(attached)]
+    return [attach(digest, names, platform, attestations)] if attestations else ()

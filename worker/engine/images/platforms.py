@@ -140,9 +140,9 @@ def wanted_platform(text: str) -> Platform | None:
     return found
 
 
-def mismatch(name: str, asked: Platform, own: Platform) -> str:
+def mismatch(name: str, requested: Platform, own: Platform) -> str:
     """The error for an image of another platform; clients match these words."""
     return (
-        f"image with reference {name} was found but does not match the specified platform: wanted {asked}, "
+        f"image with reference {name} was found but does not match the specified platform: wanted {requested}, "
         f"actual: {own}"
     )

@@ -67,7 +67,7 @@ class Feed:
         self._pending[key] = message
         self._arrived.set()
 
-    async def room(self) -> None:
+    async def drain(self) -> None:
         """Wait while too many messages are pending for a slow client; for workers with endless output."""
         while len(self._pending) >= PENDING_MAX and not self._closed:
             self._taken.clear()

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from api.errors import Conflict, NotFound
 from api.types.image import ImagePruneReport, ImageRemoved
-from api.wire.filters import truth
+from api.wire.filters import boolean_filter
 from api.wire.pruning import Pruning
 from worker.engine.images.filters import created_ns
 from worker.engine.images.model import Index, labels_of
@@ -41,7 +41,7 @@ class Pruner:
         """The removed images, and the bytes won back. Raises InvalidArgument for an impossible filter, Conflict during
         another prune."""
         wanted = Pruning.parse(filters, self._store.now_ns(), more=["dangling"])
-        tagged = truth(filters, "dangling") is False
+        tagged = boolean_filter(filters, "dangling") is False
         if self._busy:
             raise Conflict("a prune operation is already running")
         self._busy = True

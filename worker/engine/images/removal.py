@@ -102,11 +102,11 @@ def plan_platform_removal(
                 f"{short_id(holder)}"
             )
     left = {platform: other for platform, other in before.items() if other != image}
-    told = {each: some for each, some in index.statements.get(str(named), {}).items() if each != image}
+    attestations = {each: some for each, some in index.statements.get(str(named), {}).items() if each != image}
     behind = ReferenceRecord(
         image=for_host(left),
         platforms=left if len(left) > 1 else {},
-        statements=told,
+        statements=attestations,
         documents=index.documents.get(str(named), ()),
     )
     same = [reference.parse(name) for name, images in index.platforms.items() if images == before]

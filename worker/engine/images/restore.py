@@ -31,7 +31,7 @@ from worker.engine.images.model import (
 log = logging.getLogger(__name__)
 
 
-class Opening(msgspec.Struct, frozen=True):
+class IndexLoader(msgspec.Struct, frozen=True):
     """Fills the index of images from records and files."""
 
     records: Records
@@ -84,7 +84,7 @@ class Opening(msgspec.Struct, frozen=True):
         """Whether a layer with a lost directory could be unpacked from its blob."""
         try:
             done = self.layers.unpack(self.blobs.path(layer.blob), layer.diff_id, threading.Event())
-            self.layers.place(done, layer.chain)
+            self.layers.install(done, layer.chain)
         except (OSError, ShoalError) as error:
             log.error("a lost layer can't be unpacked again layer=%s reason=%s", layer.chain, error)
             return False

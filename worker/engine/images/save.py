@@ -18,7 +18,7 @@ from api.errors import Internal
 from worker.engine.files import limits
 from worker.engine.files.compression import read_plain
 from worker.engine.images.model import ImageConfig, Index, LayerRecord
-from worker.engine.images.originalindex import Came
+from worker.engine.images.originalindex import OriginalManifest
 from worker.engine.images.reference import Reference
 
 _BLOCK = 512
@@ -37,7 +37,7 @@ class SavedImage(msgspec.Struct, frozen=True):
     references: Sequence[Reference] = msgspec.field(default_factory=list)
     parent: str = ""
     """The parent image, if the archive has the parent too; see `parent_in_archive`."""
-    came: Came | None = None
+    came: OriginalManifest | None = None
     """The manifest that the image came with, if the blobs are this manifest's layers."""
 
 

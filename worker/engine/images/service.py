@@ -17,9 +17,9 @@ from api.types.image import (
     ImageSummary,
 )
 from worker.engine.images import views
-from worker.engine.images.attestationstore import Behind
+from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.images.layout import Several, write_layout
+from worker.engine.images.layout import MultiManifest, write_layout
 from worker.engine.images.loading import Loader
 from worker.engine.images.manifestsummary import Manifests
 from worker.engine.images.model import Index
@@ -134,9 +134,9 @@ class ImageService:
             images = _only(index, images, platform)
         records = {tag: index.reference(str(tag)) for tags in images.values() for tag in tags}
         images = {image: [*tags, *named] for image, tags in images.items()}
-        behind: dict[Reference | None, Behind] = {}
+        behind: dict[Reference | None, TagTarget] = {}
         if platforms:
-            behind = dict.fromkeys(named or (None,), Behind(platforms, attestations or {}))
+            behind = dict.fromkeys(named or (None,), TagTarget(platforms, attestations or {}))
         elif layout:
             behind = {tag: await self.store.statements.behind(record) for tag, record in records.items()}
         async with self.store.ingest() as pins:
@@ -158,7 +158,9 @@ class ImageService:
                         if image not in known:
                             known[image] = await self._saved(pins, image, [], "", [each])
                 groups = {
-                    tag: Several({name: known[image] for name, image in each.images.items()}, each.told, each.origin)
+                    tag: MultiManifest(
+                        {name: known[image] for name, image in each.images.items()}, each.attestations, each.origin
+                    )
                     for tag, each in several.items()
                 }
                 pieces = write_layout(list(saved.values()), groups)
@@ -175,7 +177,7 @@ class ImageService:
             self.store.publish("save", image, image)
 
     async def _saved(
-        self, pins: Ingestion, image: str, references: Sequence[Reference], parent: str, behind: Sequence[Behind]
+        self, pins: Ingestion, image: str, references: Sequence[Reference], parent: str, behind: Sequence[TagTarget]
     ) -> SavedImage:
         """The parts of an image, which stay until the ingestion ends. `behind`: what its names stand for."""
         record, config = self.store.index.images[image], self.store.index.configs[image]

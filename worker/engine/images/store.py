@@ -47,9 +47,9 @@ from worker.engine.images.model import (
 from worker.engine.images.platforms import Platform, for_host, suited
 from worker.engine.images.reference import Reference
 from worker.engine.images.removal import plan_platform_removal, plan_removal
-from worker.engine.images.restore import Opening
+from worker.engine.images.restore import IndexLoader
 from worker.engine.images.unpacking import Unpacker
-from worker.engine.images.writeback import Ledger
+from worker.engine.images.writeback import Writeback
 from worker.engine.interfaces import Events, ImageView
 
 log = logging.getLogger(__name__)
@@ -82,7 +82,7 @@ class ImageStore:
             self.blobs, self.index, self.disk, self.pins.__getitem__, self.unpacker.discard
         )
         self._change = asyncio.Lock()
-        self._ledger = Ledger(records, lambda: self.disk.run(self._sync))
+        self._writeback = Writeback(records, lambda: self.disk.run(self._sync))
 
     # --- life ---
 
@@ -90,7 +90,7 @@ class ImageStore:
         """Read the records and drop incomplete images. If no record was lost, also remove files without an owner."""
         await self.disk.run(self.blobs.prepare)
         await self.disk.run(self.layers.prepare)
-        await Opening(self._records, self.blobs, self.layers, self.index, self.pins, self.disk).read()
+        await IndexLoader(self._records, self.blobs, self.layers, self.index, self.pins, self.disk).read()
         if self._records.whole:
             await self.collect()
             await self.disk.run(self._remove_unowned)
@@ -144,7 +144,7 @@ class ImageStore:
             if image_id not in self.index.images:
                 raise no_such_image(image_id)
             if not fleeting:
-                await self._ledger.settle([image_id])
+                await self._writeback.settle([image_id])
             record = HoldRecord(image=image_id, holder=holder)
             # The container's own record follows, and takes this record to the disk.
             await self._records.write(Put(HOLDS, record.key, record), fleeting=True)
@@ -159,7 +159,7 @@ class ImageStore:
             image = self.index.images.get(image_id)
             if holders or image is None or not image.removed:
                 return
-            await self._ledger.write(Delete(IMAGES, image_id))
+            await self._writeback.write(Delete(IMAGES, image_id))
             self.index.drop_image(image_id)
             self._discard_config(image_id)
         await self.collect()
@@ -235,9 +235,9 @@ class ImageStore:
                 *(Put(REFERENCES, name, behind) for name in named),
             ]
             if later:
-                self._ledger.later(record, *others)
+                self._writeback.later(record, *others)
             else:
-                await self._ledger.write(Put(IMAGES, image, record), *others)
+                await self._writeback.write(Put(IMAGES, image, record), *others)
             self.index.put_image(record, config)
             gone = {blob for name in named for blob in self.index.blobs_of(name)}
             for name in named:
@@ -277,11 +277,11 @@ class ImageStore:
 
     async def write_down(self) -> None:
         """Put all build steps so far on disk. Raises Internal, OSError."""
-        steps = self._ledger.waiting
+        steps = self._writeback.waiting
         if steps:
             await self.disk.run(self._sync)  # other callers may change images meanwhile
             async with self._change:
-                await self._ledger.settle(steps, synced=True)
+                await self._writeback.settle(steps, synced=True)
 
     def _sync(self) -> None:
         """Put all files of images on disk."""
@@ -332,10 +332,12 @@ class ImageStore:
         InvalidArgument."""
         _check_name(target)
         async with self.ingest() as pins:
-            told = await self.statements.write(pins, attestations or {})
-            if told:
+            statements = await self.statements.write(pins, attestations or {})
+            if statements:
                 await self.disk.run(self._sync)
-            await self.add_reference(target, ReferenceRecord(image=image, platforms=dict(platforms), statements=told))
+            await self.add_reference(
+                target, ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
+            )
         self._events.publish("image", "tag", image, self.attributes(image, target.familiar()))
 
     def _behind(self, source: str, image: str) -> ReferenceRecord:
@@ -361,7 +363,7 @@ class ImageStore:
         now = self._clock.now_ns()
         records = [msgspec.structs.replace(self.index.images[image], tagged_ns=now) for image in sorted(images)]
         changes = [Put(IMAGES, record.id, record) for record in records]
-        await self._ledger.write(Put(REFERENCES, str(target), behind), *changes)
+        await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
         old = self.index.blobs_of(str(target))
         self.index.point(str(target), behind)
         self.statements.drop(old)
@@ -377,7 +379,7 @@ class ImageStore:
             if child.chains[: len(other.chains)] != other.chains or self.index.ancestor(parent, {image}):
                 return
             record = msgspec.structs.replace(child, parent=parent)
-            await self._ledger.write(Put(IMAGES, image, record))
+            await self._writeback.write(Put(IMAGES, image, record))
             self.index.change_image(record)
 
     async def forget_steps(self, images: Collection[str]) -> list[str]:
@@ -385,7 +387,7 @@ class ImageStore:
         async with self._change:
             found = [self.index.images[image] for image in images if image in self.index.images]
             records = [msgspec.structs.replace(record, built=False) for record in found]
-            await self._ledger.write(*(Put(IMAGES, record.id, record) for record in records))
+            await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records))
             for record in records:
                 self.index.change_image(record)
         return [record.id for record in records]
@@ -462,7 +464,7 @@ class ImageStore:
                 changes.append(Put(IMAGES, image, record))
             else:
                 changes.append(Delete(IMAGES, image))
-        await self._ledger.write(*changes, happened=True)  # on a full disk, a removal makes room
+        await self._writeback.write(*changes, happened=True)  # on a full disk, a removal makes room
         for reference in untag:
             old = self.index.blobs_of(str(reference))
             self.index.forget(str(reference))

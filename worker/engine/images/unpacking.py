@@ -16,7 +16,7 @@ from base.supervise import TaskOwner
 from worker.engine.files import limits
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.blobs import BlobStore
-from worker.engine.images.growingfile import Arriving
+from worker.engine.images.growingfile import GrowingFile
 from worker.engine.images.ingestion import Ingestion, Progress
 from worker.engine.images.layers import LayerStore, Unpacked, chain_id
 from worker.engine.images.model import Index, LayerRecord
@@ -62,7 +62,7 @@ class Unpacker:
                 record = self._index.layers.get(key)
                 if record is None:
                     done, ready = ready or await self.prepare(blob, diff_id, progress), None
-                    record = self._place(ingestion, parent, blob, done)
+                    record = self._install(ingestion, parent, blob, done)
                 ingestion.pin(record.chain)
                 ingestion.pin(record.blob)
             return record
@@ -70,7 +70,7 @@ class Unpacker:
             if ready is not None:
                 self.discard(ready.home)
 
-    def _place(self, ingestion: Ingestion, parent: str, blob: str, done: Unpacked) -> LayerRecord:
+    def _install(self, ingestion: Ingestion, parent: str, blob: str, done: Unpacked) -> LayerRecord:
         """Make unpacked files a layer, unless the same layer has come another way. Nothing is awaited in here."""
         chain = chain_id(parent, done.diff_id)
         ingestion.pin(chain)
@@ -79,7 +79,7 @@ class Unpacker:
             self.discard(done.home)
             return record
         try:
-            self._layers.place(done, chain)
+            self._layers.install(done, chain)
         except OSError:
             self.discard(done.home)
             raise
@@ -121,7 +121,7 @@ class Unpacker:
         unpacking = self._unpackers.run(self._layers.unpack, self._blobs.path(blob), diff_id, stop, report)
         return await self._made(unpacking, stop.set, blob)
 
-    async def prepare_arriving(self, arriving: Arriving, diff_id: str) -> Unpacked | None:
+    async def prepare_arriving(self, arriving: GrowingFile, diff_id: str) -> Unpacked | None:
         """The content of a blob that is still written, for `unpack` or `discard`.
 
         None if too many blobs are unpacked in this way, or after a failure: the whole blob will show the reason.

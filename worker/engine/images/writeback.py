@@ -12,7 +12,7 @@ from worker.engine.database.records import Delete, Put, Records
 from worker.engine.images.model import IMAGES, ImageRecord
 
 
-class Ledger:
+class Writeback:
     """The image store's way to the records. Its callers write one after the other."""
 
     def __init__(self, records: Records, sync: Callable[[], Awaitable[None]]) -> None:

@@ -19,7 +19,7 @@ T = TypeVar("T")
 EVERYTHING = Selection()
 POLL_SECONDS = 0.05
 """Pause of a follower without news of changes."""
-TOLD_SECONDS = 2.0
+NOTIFIED_SECONDS = 2.0
 """Pause of a follower with news of changes: the kernel may drop some."""
 
 
@@ -85,7 +85,7 @@ async def pause(ended: asyncio.Event | None, changed: asyncio.Event | None) -> N
     until the end of the container."""
     events = [event for event in (ended, changed) if event is not None]
     try:
-        async with asyncio.timeout(POLL_SECONDS if changed is None else TOLD_SECONDS), asyncio.TaskGroup() as group:
+        async with asyncio.timeout(POLL_SECONDS if changed is None else NOTIFIED_SECONDS), asyncio.TaskGroup() as group:
             waiting = [group.create_task(event.wait()) for event in events]
             if waiting:
                 await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)

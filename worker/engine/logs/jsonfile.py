@@ -54,7 +54,7 @@ class JsonFileLog:
         if parts:
             self._put(stream, parts)
 
-    def place(self) -> dict[str, Any]:
+    def position(self) -> dict[str, Any]:
         """The log's present end, as a border between earlier and later output: the present file's inode and size, and
         for each stream the beginning of an incomplete line (in base64, for JSON)."""
         rests = {str(stream): base64.b64encode(rest).decode() for stream, rest in self._rest.items()}

@@ -87,9 +87,9 @@ class LogReader:
         """Go to the beginning of the last `select.tail` selected entries: `read` goes on from there. The entries are
         counted from the end, and not held meanwhile, however many they are."""
         while files := self._present(held=None):
-            place = _begin_of_last(files, select)
-            if place is not None and self._open(place.path, place.inode):
-                os.lseek(self._fd, place.offset, os.SEEK_SET)
+            position = _begin_of_last(files, select)
+            if position is not None and self._open(position.path, position.inode):
+                os.lseek(self._fd, position.offset, os.SEEK_SET)
                 return
             # A rotation moved a file between looking and opening: look again.
 
@@ -178,39 +178,39 @@ def _mark(fd: int, offset: int) -> int:
     return zlib.crc32(os.pread(fd, min(offset, MARK_BYTES), 0))
 
 
-class _Place(NamedTuple):
+class _Position(NamedTuple):
     path: Path
     inode: int
     offset: int
 
 
-def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Place | None:
+def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Position | None:
     """The beginning of the last `select.tail` selected entries; None if a file was moved meanwhile. `files`: newest
     first."""
-    place: _Place | None = None
+    position: _Position | None = None
     found = 0
     for path, inode in files:
         fd = _open(path, inode)
         if fd < 0:
-            return None if path.exists() else place  # the oldest fell away
+            return None if path.exists() else position  # the oldest fell away
         try:
             for offset, piece in _backwards(fd, os.fstat(fd).st_size):
-                if place is None:  # the newest file's end, or an incomplete line
-                    place = _Place(path, inode, offset)
+                if position is None:  # the newest file's end, or an incomplete line
+                    position = _Position(path, inode, offset)
                     continue
                 if found >= select.tail:
-                    return place
+                    return position
                 line = parse_entry(piece) if piece else None
                 if line is None:
                     continue
                 if line.time_ns < select.since_ns:
-                    return place
+                    return position
                 if select.has(line):
                     found += 1
-                    place = _Place(path, inode, offset)
+                    position = _Position(path, inode, offset)
         finally:
             os.close(fd)
-    return place
+    return position
 
 
 def _backwards(fd: int, end: int) -> Iterator[tuple[int, bytes]]:

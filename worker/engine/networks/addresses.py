@@ -13,12 +13,12 @@ from api.errors import InvalidArgument, Unavailable
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.wire.ipam import parse_address, parse_address6
 from worker.engine.networks.model import EndpointRecord, NetworkRecord
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 _MAC = re.compile("[0-9A-Fa-f]{2}([:-][0-9A-Fa-f]{2}){5}")
 
 
-class Wish(msgspec.Struct, frozen=True):
+class AddressRequest(msgspec.Struct, frozen=True):
     """The requested addresses; None leaves the choice to the engine."""
 
     address: IPv4Address | None = None
@@ -26,7 +26,7 @@ class Wish(msgspec.Struct, frozen=True):
     link_local: tuple[str, ...] = ()
 
 
-class Complaint(NamedTuple):
+class AddressError(NamedTuple):
     """The fault of a wish, in Docker's words."""
 
     now: str
@@ -34,64 +34,68 @@ class Complaint(NamedTuple):
     """As clients of API 1.24 are told."""
 
 
-def wished(record: NetworkRecord, settings: EndpointSettings, catalog: Catalog) -> Wish:
+def requested(record: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore) -> AddressRequest:
     """The addresses that a container asks for on a network. Raises InvalidArgument with all faults of the settings."""
     ipam = settings.ipam_config or EndpointIPAMConfig()
-    unsupported: list[Complaint] = []
+    unsupported: list[AddressError] = []
     if record.predefined and (ipam.ipv4_address or ipam.ipv6_address):
         unsupported.append(_same("user specified IP address is supported on user defined networks only"))
     if record.predefined and settings.aliases:
         unsupported.append(_same("network-scoped alias is supported only for containers in user defined networks"))
-    wish, no_addresses = _read(ipam, record)
-    _refuse([*unsupported, *no_addresses, *_outside(record, ipam, wish, catalog)])
-    return wish
+    requested, no_addresses = _read(ipam, record)
+    _refuse([*unsupported, *no_addresses, *_outside(record, ipam, requested, catalog)])
+    return requested
 
 
 def check_form(settings: EndpointSettings) -> None:
-    """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `wished` does."""
+    """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `requested` does."""
     _refuse(_read(settings.ipam_config or EndpointIPAMConfig(), None)[1])
 
 
-def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[Wish, list[Complaint]]:
+def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[AddressRequest, list[AddressError]]:
     """The texts that are addresses, and a complaint for each other text."""
-    wrong: list[Complaint] = []
+    wrong: list[AddressError] = []
     address, address6, link_local = None, None, []
     if ipam.ipv4_address:
         try:
             address = parse_address("IPv4Address", ipam.ipv4_address)
         except InvalidArgument as error:
-            wrong.append(Complaint(f"invalid IPv4 address: {ipam.ipv4_address}", error.message))
+            wrong.append(AddressError(f"invalid IPv4 address: {ipam.ipv4_address}", error.message))
     if ipam.ipv6_address:
         try:
             address6 = parse_address6("IPv6Address", ipam.ipv6_address)
         except InvalidArgument as error:
-            wrong.append(Complaint(f"invalid IPv6 address: {ipam.ipv6_address}", error.message))
+            wrong.append(AddressError(f"invalid IPv6 address: {ipam.ipv6_address}", error.message))
     for text in ipam.link_local_ips or ():
         try:
             link_local.append(_link_local(record, text))
         except InvalidArgument as error:
-            wrong.append(Complaint(error.message, error.once))
-    return Wish(address, address6, tuple(link_local)), wrong
+            wrong.append(AddressError(error.message, error.once))
+    return AddressRequest(address, address6, tuple(link_local)), wrong
 
 
-def _outside(record: NetworkRecord, ipam: EndpointIPAMConfig, wish: Wish, catalog: Catalog) -> Iterator[Complaint]:
+def _outside(
+    record: NetworkRecord, ipam: EndpointIPAMConfig, requested: AddressRequest, catalog: NetworkStore
+) -> Iterator[AddressError]:
     """A complaint for each requested address that is in no subnet of the network."""
     if ipam.ipv4_address:
         if record.predefined or record.without_ipv4:
             yield _same(_NO_SUBNET)
-        elif wish.address is None or wish.address not in catalog.subnets[record.id].network:
+        elif requested.address is None or requested.address not in catalog.subnets[record.id].network:
             yield _elsewhere(ipam.ipv4_address)
     if ipam.ipv6_address:
         subnet = catalog.subnets6.get(record.id)
         if record.predefined:
             yield _same(_NO_SUBNET)
         elif subnet is None:
-            yield Complaint(_NO_SUBNET, f"invalid IPv6Address {ipam.ipv6_address}: network {record.name} has no IPv6")
-        elif wish.address6 is None or wish.address6 not in subnet.network:
+            yield AddressError(
+                _NO_SUBNET, f"invalid IPv6Address {ipam.ipv6_address}: network {record.name} has no IPv6"
+            )
+        elif requested.address6 is None or requested.address6 not in subnet.network:
             yield _elsewhere(ipam.ipv6_address)
 
 
-def _refuse(wrong: list[Complaint]) -> None:
+def _refuse(wrong: list[AddressError]) -> None:
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
         lines = [f"{mark}{each.now}" for each in wrong]
@@ -101,12 +105,12 @@ def _refuse(wrong: list[Complaint]) -> None:
 _NO_SUBNET = "user specified IP address is supported only when connecting to networks with user configured subnets"
 
 
-def _same(words: str) -> Complaint:
-    return Complaint(words, words)
+def _same(words: str) -> AddressError:
+    return AddressError(words, words)
 
 
-def _elsewhere(address: str) -> Complaint:
-    return Complaint(
+def _elsewhere(address: str) -> AddressError:
+    return AddressError(
         f"no configured subnet or ip-range contain the IP address {address}",
         f"Invalid address {address}: It does not belong to any of this network's subnets",
     )
@@ -133,15 +137,15 @@ def check_mac(text: str) -> str:
 
 
 def allocate(
-    record: NetworkRecord, wish: Wish, catalog: Catalog, *, without_ipv6: bool = False
+    record: NetworkRecord, requested: AddressRequest, catalog: NetworkStore, *, without_ipv6: bool = False
 ) -> tuple[IPv4Address | None, IPv6Address | None]:
     """All or none. Raises Conflict (in use), InvalidArgument, Unavailable."""
     subnet = catalog.subnets.get(record.id)
     subnet6 = None if without_ipv6 else catalog.subnets6.get(record.id)
     address = None
     try:
-        address = subnet.allocate(wish.address) if subnet is not None else None
-        return address, subnet6.allocate(wish.address6) if subnet6 is not None else None
+        address = subnet.allocate(requested.address) if subnet is not None else None
+        return address, subnet6.allocate(requested.address6) if subnet6 is not None else None
     except BaseException as error:
         if subnet is not None and address is not None:
             subnet.release(address)
@@ -150,7 +154,7 @@ def allocate(
         raise
 
 
-def release(endpoints: Iterable[EndpointRecord], catalog: Catalog) -> None:
+def release(endpoints: Iterable[EndpointRecord], catalog: NetworkStore) -> None:
     """Give the addresses back; idempotent."""
     for made in endpoints:
         if made.address and made.network_id in catalog.subnets:

@@ -15,35 +15,35 @@ from api.types.objects import Encryption
 from api.types.swarm import NetworkSpec
 from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 from base.locks import KeyedLocks
 from base.supervise import TaskOwner
 from worker.engine.database.records import Records
 from worker.engine.interfaces import Events, NetworkRequest, Sandbox
 from worker.engine.networks import model, validate
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.deps import Kit
-from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.deps import Deps
+from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.overlay.attachments import Guests, Managers
+from worker.engine.networks.overlay.attachments import Attachments, Managers
 from worker.engine.networks.overlay.dataplane import DataPlane
 from worker.engine.networks.overlay.esp import Esp
-from worker.engine.networks.overlay.ingress import Mesh
+from worker.engine.networks.overlay.ingress import Ingress
 from worker.engine.networks.overlay.overlays import Overlays, Report
 from worker.engine.networks.predefined import Predefined
 from worker.engine.networks.sandbox import views
-from worker.engine.networks.sandbox.attach import Attaching
+from worker.engine.networks.sandbox.attach import Attacher
 from worker.engine.networks.sandbox.connect import LiveEndpoints
-from worker.engine.networks.sandbox.join import Places
-from worker.engine.networks.sandbox.netns import Plumbing
-from worker.engine.networks.sandbox.release import Leaving
-from worker.engine.networks.sandbox.restore import Restoring
-from worker.engine.networks.sandbox.store import SandboxBook
-from worker.engine.networks.service import Administration
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.sandbox.join import Joiner
+from worker.engine.networks.sandbox.netns import SandboxKernel
+from worker.engine.networks.sandbox.release import Releaser
+from worker.engine.networks.sandbox.restore import SandboxRestorer
+from worker.engine.networks.sandbox.store import SandboxStore
+from worker.engine.networks.service import NetworkService
+from worker.engine.networks.store import NetworkStore
 
 
 class NetworkController:
@@ -60,51 +60,51 @@ class NetworkController:
     ) -> None:
         self._events = events
         self._config = config or NetworkConfig()
-        self._catalog = Catalog()
-        self._book = SandboxBook(self._catalog)
-        self._plumbing = Plumbing(
+        self._catalog = NetworkStore()
+        self._sandbox_store = SandboxStore(self._catalog)
+        self._kernel = SandboxKernel(
             table_name(str(data_root)), self._wanted, exec_root, open_router=self._config.ip_forward_no_drop
         )
         self._owner = TaskOwner("networks")
         clock = clock or SystemClock()
-        kit = Kit(
+        deps = Deps(
             records,
             self._catalog,
-            self._book,
-            self._plumbing,
+            self._sandbox_store,
+            self._kernel,
             self._config,
             clock,
             KeyedLocks(),
             asyncio.Lock(),
-            self._tell,
+            self._emit,
         )
         self._records = records
         self._esp = Esp(exec_root / "esp.keys", clock)
-        self._overlays = Overlays(records, exec_root / "overlay", self._catalog, self._book.all, self._esp)
-        self._guests = Guests(self._catalog, self._overlays.state, self._book.all, self)
-        self._answering = Answering(self._catalog, self._book, self._config, self._overlays, exec_root)
-        self._resolver_files = ResolverFiles(self._config, self._book.all)
-        self._leaving = Leaving(kit)
-        self._predefined = Predefined(kit)
-        self._administration = Administration(kit, self._leaving)
+        self._overlays = Overlays(records, exec_root / "overlay", self._catalog, self._sandbox_store.all, self._esp)
+        self._attachments = Attachments(self._catalog, self._overlays.state, self._sandbox_store.all, self)
+        self._resolver = EmbeddedResolver(self._catalog, self._sandbox_store, self._config, self._overlays, exec_root)
+        self._resolver_files = ResolverFiles(self._config, self._sandbox_store.all)
+        self._leaving = Releaser(deps)
+        self._predefined = Predefined(deps)
+        self._administration = NetworkService(deps, self._leaving)
         namespaces = exec_root / "netns"
-        places = Places(kit, self._overlays, self._answering, self._leaving)
-        self._restoring = Restoring(kit, namespaces, self._answering, places)
-        self._attaching = Attaching(
-            kit, namespaces, self._administration, self._guests, self._leaving, places, self._mesh_follows
+        joiner = Joiner(deps, self._overlays, self._resolver, self._leaving)
+        self._restoring = SandboxRestorer(deps, namespaces, self._resolver, joiner)
+        self._attaching = Attacher(
+            deps, namespaces, self._administration, self._attachments, self._leaving, joiner, self._mesh_follows
         )
-        self._live = LiveEndpoints(kit, places, self._mesh_follows)
-        self._mesh = Mesh(
-            self._plumbing.table,
+        self._live = LiveEndpoints(deps, joiner, self._mesh_follows)
+        self._mesh = Ingress(
+            self._kernel.table,
             self._overlays.state,
-            self._book.by_container,
-            self._plumbing.ports,
+            self._sandbox_store.by_container,
+            self._kernel.ports,
             self.attach,
             self.detach,
             data_root / "gate",
             exec_root / "relay",
         )
-        self._data_plane = DataPlane(self._overlays, self._mesh, self._plumbing.rules)
+        self._data_plane = DataPlane(self._overlays, self._mesh, self._kernel.rules)
 
     # --- life -------------------------------------------------------------------------------------------------
 
@@ -115,7 +115,7 @@ class NetworkController:
         for record in (await self._records.all(model.NETWORKS, NetworkRecord)).values():
             self._catalog.add(record)
         await self._overlays.start_up()
-        await self._plumbing.carrier.take_up()
+        await self._kernel.port_proxy.take_up()
         await self._restoring.take_up()
         await self._predefined.make()
         await self._restoring.networks()
@@ -123,48 +123,48 @@ class NetworkController:
     async def close(self) -> None:
         """Containers keep their networking. The next start reserves the ports again."""
         await self._leaving.close()
-        await self._guests.close()
+        await self._attachments.close()
         await self._resolver_files.close()
-        await self._answering.close()
+        await self._resolver.close()
         await self._owner.close()
         await self._data_plane.close()
         if self._config.remove_bridge:
             await self._predefined.take_along()
         await self._mesh.close()
         await self._overlays.close()
-        await self._plumbing.close()
+        await self._kernel.close()
 
     def _wanted(self) -> tuple[Sequence[NetworkRecord], Sequence[PublishedPort]]:
         """The networks and ports for the host's rules."""
         return self._catalog.bridges(), [port for port in self._published() if port.by_rule]
 
     def _published(self) -> list[PublishedPort]:
-        return [port for box in self._book.all() for port in box.published]
+        return [port for box in self._sandbox_store.all() for port in box.published]
 
     def _mesh_follows(self, record: SandboxRecord) -> None:
         """Update the routing mesh, which leads to this host's containers only while they exist."""
-        if record.container_id != model.GATE and any(
+        if record.container_id != model.INGRESS_SANDBOX and any(
             made.network_name == model.GATEWAY_NETWORK for made in record.endpoints
         ):
             self._owner.spawn(self._mesh.refresh(), name="mesh")
 
     # --- the swarm --------------------------------------------------------------------------------------------
 
-    def follow(self, managers: Managers, describe_anew: Callable[[], None]) -> None:
-        """Get places on the swarm's networks from `managers`. `describe_anew` sends them this node's description again,
+    def follow(self, managers: Managers, refresh_description: Callable[[], None]) -> None:
+        """Get places on the swarm's networks from `managers`. `refresh_description` sends them this node's description again,
         when the node has new keys for encrypted networks."""
-        self._guests.managers = managers
-        self._esp.announce = describe_anew
+        self._attachments.managers = managers
+        self._esp.announce = refresh_description
 
     @property
     def in_swarm(self) -> bool:
         """Whether managers may know networks that this host does not know."""
-        return self._guests.in_swarm
+        return self._attachments.in_swarm
 
     async def apply(self, change: OverlayChange) -> bool:
         """Apply the managers' changes of overlay networks. Returns whether the kernel has taken all of them."""
         complete = await self._data_plane.apply(change)
-        self._guests.told()
+        self._attachments.on_update()
         return complete
 
     async def forget_swarm(self) -> None:
@@ -175,8 +175,8 @@ class NetworkController:
             await self.unmake(network_id)
 
     async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None:
-        """See `Administration.make_for_swarm`."""
-        await self._administration.make_for_swarm(network_id, nodenetworks.asked(spec))
+        """See `NetworkService.make_for_swarm`."""
+        await self._administration.make_for_swarm(network_id, nodenetworks.create_request(spec))
 
     async def made_for_swarm(self) -> Sequence[str]:
         """The ids of the networks that this node made for the swarm's containers."""
@@ -193,7 +193,7 @@ class NetworkController:
 
     async def interfaces(self) -> Mapping[str, Sequence[str]]:
         """The addresses of the host's interfaces."""
-        return by_interface(await asyncio.to_thread(host_addresses, self._plumbing.table))
+        return by_interface(await asyncio.to_thread(host_addresses, self._kernel.table))
 
     async def check_encryption(self) -> None:
         """Raises NotSupported if this host can't encrypt."""
@@ -219,24 +219,24 @@ class NetworkController:
     # --- parts.Networks ---------------------------------------------------------------------------------------
 
     @property
-    def attached(self) -> Durations:
+    def attached(self) -> DurationHistogram:
         """How long containers' places took to make."""
         return self._attaching.attached
 
     @property
-    def detached(self) -> Durations:
+    def detached(self) -> DurationHistogram:
         """Durations of `detach`."""
         return self._attaching.detached
 
     async def check(self, request: NetworkRequest) -> None:
         """See `parts.Networks.check`."""
         validate.check_texts(request)
-        validate.check(self._guests.known(request), self._catalog, self._config)
+        validate.check(self._attachments.known(request), self._catalog, self._config)
 
     def expect(self, request: NetworkRequest) -> None:
         """See `parts.Networks.expect`."""
         if request.userns is None and request.mode != model.HOST and not request.mode.startswith("container:"):
-            self._plumbing.spares.expect()
+            self._kernel.spares.expect()
 
     async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None] = lambda _: None) -> Sandbox:
         """See `parts.Networks.attach`."""
@@ -248,7 +248,7 @@ class NetworkController:
 
     async def sandbox(self, container_id: str) -> Sandbox | None:
         """See `parts.Networks.sandbox`."""
-        return self._book.view(container_id)
+        return self._sandbox_store.view(container_id)
 
     @property
     def edition(self) -> int:
@@ -256,19 +256,19 @@ class NetworkController:
         return self._catalog.edition
 
     def at_rest(
-        self, wished: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
+        self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
         """See `parts.Networks.at_rest`."""
         found = {}
-        for ref, wish in wished.items():
+        for ref, settings in requested.items():
             network = self._catalog.networks.get(ref) or self._catalog.named(ref)
-            found[network.name if network else ref] = views.at_rest(network, wish, names, ran=ran)
+            found[network.name if network else ref] = views.at_rest(network, settings, names, ran=ran)
         return found
 
     async def reconcile(self, running: Sequence[str]) -> None:
         """See `parts.Networks.reconcile`."""
         await self._restoring.reconcile(set(running))
-        await self._plumbing.carrier.begin(self._published())
+        await self._kernel.port_proxy.begin(self._published())
         await self._overlays.take_up()
         await self._mesh.refresh()
         self._data_plane.start()
@@ -277,40 +277,40 @@ class NetworkController:
     async def rename(self, container_id: str, name: str) -> None:
         """See `parts.Networks.rename`."""
         await self._live.rename(container_id, name)
-        record = self._book.get(container_id)
+        record = self._sandbox_store.get(container_id)
         if record is not None:
-            self._guests.renamed(record)
+            self._attachments.renamed(record)
 
     async def connect(self, container_id: str, network: str, settings: EndpointSettings) -> EndpointSettings:
         """See `parts.Networks.connect`."""
         try:
-            settings = await self._guests.place_one(network, self._book.running(container_id), settings)
+            settings = await self._attachments.attach_one(network, self._sandbox_store.running(container_id), settings)
             await self._administration.make_gateway([self._catalog.resolve(network)])
             return await self._live.connect(container_id, network, settings)
         finally:
-            self._guests.done(container_id)
+            self._attachments.done(container_id)
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None:
         """See `parts.Networks.disconnect`."""
         await self._live.disconnect(container_id, network, force=force)
-        self._guests.tidy()
+        self._attachments.tidy()
 
     # --- the API ----------------------------------------------------------------------------------------------
 
-    def check_ahead(self, body: NetworkCreate) -> None:
+    def precheck(self, body: NetworkCreate) -> None:
         """Raises the errors that dockerd tells before those of a swarm."""
-        self._catalog.check_ahead(body)
+        self._catalog.precheck(body)
 
     async def create(self, body: NetworkCreate) -> NetworkCreated:
         """`POST /networks/create`."""
-        return await self._administration.create_asked(body)
+        return await self._administration.create_requested(body)
 
     async def remove(self, ref: str) -> None:
         """`DELETE /networks/{id}`."""
         await self._administration.remove(ref)
 
     async def prune(self, networks: Sequence[str]) -> list[str]:
-        """See `Administration.prune`."""
+        """See `NetworkService.prune`."""
         return await self._administration.prune(networks)
 
     def inspect(self, ref: str) -> Network:
@@ -321,7 +321,7 @@ class NetworkController:
         """`GET /networks`."""
         return self._administration.list(filters)
 
-    def _tell(self, action: str, network: NetworkRecord, container_id: str) -> None:
+    def _emit(self, action: str, network: NetworkRecord, container_id: str) -> None:
         attributes = {"name": network.name, "type": network.driver}
         if container_id:
             attributes["container"] = container_id

@@ -12,20 +12,20 @@ from base.locks import KeyedLocks
 from worker.engine.database.records import Records
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.model import NetworkRecord
-from worker.engine.networks.sandbox.netns import Plumbing
-from worker.engine.networks.sandbox.store import SandboxBook
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.sandbox.netns import SandboxKernel
+from worker.engine.networks.sandbox.store import SandboxStore
+from worker.engine.networks.store import NetworkStore
 
 FAILED = "failed to set up container networking"
 
 
-class Kit(msgspec.Struct, frozen=True):
+class Deps(msgspec.Struct, frozen=True):
     """The parts that the classes of the controller share."""
 
     records: Records
-    catalog: Catalog
-    book: SandboxBook
-    plumbing: Plumbing
+    catalog: NetworkStore
+    sandboxes: SandboxStore
+    kernel: SandboxKernel
     config: NetworkConfig
     clock: Clock
     turns: KeyedLocks
@@ -33,5 +33,5 @@ class Kit(msgspec.Struct, frozen=True):
     `changes`."""
     changes: asyncio.Lock
     """Held while the set of networks changes, and while a running container joins or leaves a network."""
-    tell: Callable[[str, NetworkRecord, str], None]
+    emit: Callable[[str, NetworkRecord, str], None]
     """Publishes an event: action, network, container id."""

@@ -24,11 +24,11 @@ from worker.engine.networks.model import (
     NetworkRecord,
     SandboxRecord,
 )
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
 def endpoint(
-    network: NetworkRecord, settings: EndpointSettings, sandbox: SandboxRecord, catalog: Catalog
+    network: NetworkRecord, settings: EndpointSettings, sandbox: SandboxRecord, catalog: NetworkStore
 ) -> EndpointRecord:
     """A new endpoint of `sandbox`. Raises Conflict (address in use), InvalidArgument, Unavailable."""
     if network.is_overlay:
@@ -39,8 +39,8 @@ def endpoint(
     mac = addresses.check_mac(settings.mac_address) if settings.mac_address else ""
     interface = _interface(network, settings, sandbox.endpoints)
     # Earlier releases took aliases on the default bridge, and containers that have these must start.
-    wish = addresses.wished(network, replace(settings, aliases=None), catalog)
-    address, address6 = addresses.allocate(network, wish, catalog, without_ipv6=sandbox.without_ipv6)
+    requested = addresses.requested(network, replace(settings, aliases=None), catalog)
+    address, address6 = addresses.allocate(network, requested, catalog, without_ipv6=sandbox.without_ipv6)
     subnet = catalog.subnets.get(network.id)
     subnet6 = None if sandbox.without_ipv6 else catalog.subnets6.get(network.id)
     outward = not network.internal and network.parent != macvlan.lone(network.id)
@@ -65,14 +65,14 @@ def endpoint(
         parent=network.parent,
         names=() if network.name == GATEWAY_NETWORK else _names(sandbox, aliases),
         aliases=aliases,
-        wished_aliases=tuple(settings.aliases or ()),
+        requested_aliases=tuple(settings.aliases or ()),
         links=tuple(settings.links or ()),
-        wished_address=str(wish.address or ""),
+        requested_address=str(requested.address or ""),
         address6=str(address6 or ""),
         prefix_len6=subnet6.network.prefixlen if subnet6 is not None else 0,
         gateway6=(other6 or str(subnet6.gateway)) if subnet6 is not None and outward else "",
-        wished_address6=str(wish.address6 or ""),
-        link_local=wish.link_local,
+        requested_address6=str(requested.address6 or ""),
+        link_local=requested.link_local,
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
         routed=address is not None and network.option(OPTION_MODE, "") == ROUTED,
@@ -107,8 +107,8 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         link=f"sv{identity[:12]}",
         names=_names(sandbox, aliases),
         aliases=aliases,
-        wished_aliases=aliases,
-        wished_address=str(address),
+        requested_aliases=aliases,
+        requested_address=str(address),
         overlay=True,
         ingress=network.ingress,
         routes=tuple((subnet, own[1]) for subnet, _ in network.pools if subnet != own[0]),
@@ -140,8 +140,8 @@ def _interface(network: NetworkRecord, settings: EndpointSettings, others: Itera
     """The user's name for the link, or the lowest free ethN, or the network's own prefix in place of `eth`. Raises
     Conflict."""
     used, prefix = {made.interface for made in others}, network.interface_prefix
-    if wished := endpointoptions.interface(settings.driver_opts or {}):
-        if wished in used or wished == "lo":
-            raise Conflict(f"{OPTION_INTERFACE}: the container has another link named {wished}")
-        return wished
+    if requested := endpointoptions.interface(settings.driver_opts or {}):
+        if requested in used or requested == "lo":
+            raise Conflict(f"{OPTION_INTERFACE}: the container has another link named {requested}")
+        return requested
     return next(f"{prefix}{number}" for number in range(len(used) + 1) if f"{prefix}{number}" not in used)

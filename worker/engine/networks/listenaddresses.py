@@ -16,7 +16,7 @@ from worker.engine.networks.firewall.rules import ANY, ANY6
 
 _PORT_BITS: Final = 16
 _IPV6: Final = 1 << 128
-Place = tuple[str, int]
+ListenAddress = tuple[str, int]
 """(address of the host, port)"""
 
 
@@ -37,14 +37,14 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
     return publishing.addresses(at, lambda name: host.by_interface.get(name, ()))
 
 
-def number(place: Place) -> int:
+def number(location: ListenAddress) -> int:
     """The relay's number for its listening socket: for ANY the port, as in earlier releases."""
-    address, port = place
+    address, port = location
     known = int(IPv6Address(address)) | _IPV6 if ":" in address else int(IPv4Address(address))
     return known << _PORT_BITS | port
 
 
-def place(number: int) -> Place:
+def listen_address(number: int) -> ListenAddress:
     """The reverse of `number`."""
     known, port = number >> _PORT_BITS, number & ((1 << _PORT_BITS) - 1)
     return str(IPv6Address(known ^ _IPV6) if known & _IPV6 else IPv4Address(known)), port

@@ -58,12 +58,12 @@ def candidates(options: Mapping[str, str]) -> list[str]:
 
 def mode(options: Mapping[str, str]) -> int:
     """The kernel's number. Raises InvalidArgument."""
-    asked = options.get(OPTION_MODE) or "bridge"
-    if asked not in MODES:
+    requested = options.get(OPTION_MODE) or "bridge"
+    if requested not in MODES:
         raise InvalidArgument(
-            f"requested macvlan mode '{asked}' is not valid, 'bridge' mode is the macvlan driver default"
+            f"requested macvlan mode '{requested}' is not valid, 'bridge' mode is the macvlan driver default"
         )
-    return MODES[asked]
+    return MODES[requested]
 
 
 def parent_of(

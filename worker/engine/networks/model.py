@@ -6,6 +6,8 @@ record can take everything away again.
 
 from __future__ import annotations
 
+import msgspec
+
 from api.types.base import Record
 from api.types.endpoint import PortBinding
 from api.types.network import OPTION_MTU
@@ -20,7 +22,7 @@ OVERLAY = "overlay"
 GATEWAY_NETWORK = "docker_gwbridge"
 """The bridge between containers on overlays and the world, also for the routing mesh. Containers have no names on the
 bridge: containers that share the bridge have nothing to do with each other."""
-GATE = "ingress-sbox"
+INGRESS_SANDBOX = "ingress-sbox"
 """The container id in the sandbox of the routing mesh's gate."""
 
 HOST, NONE, CONTAINER, BRIDGE = "host", "none", "container", "bridge"
@@ -167,11 +169,11 @@ class EndpointRecord(Record, kw_only=True, frozen=True):
     names: tuple[str, ...] = ()
     """The container's names for other containers on the network: container name, short id, aliases."""
     aliases: tuple[str, ...] = ()
-    wished_aliases: tuple[str, ...] | None = None
+    requested_aliases: tuple[str, ...] | None = msgspec.field(name="wished_aliases", default=None)
     """Of `aliases`, those that the user asked for. None: made by a release that did not tell them apart."""
     links: tuple[str, ...] = ()
     """`container:alias`, as asked for."""
-    wished_address: str = ""
+    requested_address: str = msgspec.field(name="wished_address", default="")
     overlay: bool = False
     """The host's end of the pair is in the network's own namespace."""
     ingress: bool = False
@@ -182,7 +184,7 @@ class EndpointRecord(Record, kw_only=True, frozen=True):
     """Empty on a network without IPv6, as are the next three."""
     prefix_len6: int = 0
     gateway6: str = ""
-    wished_address6: str = ""
+    requested_address6: str = msgspec.field(name="wished_address6", default="")
     link_local: tuple[str, ...] = ()
     """More addresses from the user, of 169.254.0.0/16 and fe80::/64."""
     driver_options: dict[str, str] = {}

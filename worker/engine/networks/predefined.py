@@ -13,7 +13,7 @@ from api.wire.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import model, subnets
-from worker.engine.networks.deps import Kit
+from worker.engine.networks.deps import Deps
 from worker.engine.networks.model import NetworkRecord, PoolRecord
 
 NO_BRIDGE = "none"
@@ -24,46 +24,46 @@ OWN_NAME = re.compile("shoal[0-9]+")
 class Predefined:
     """Makes the records of the predefined networks. Their links are made with those of all networks."""
 
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
     async def make(self) -> None:
         """Make missing networks. Replace the default bridge if it no longer fits."""
         for name, driver in (("host", "host"), ("none", "null")):
-            if self._kit.catalog.named(name) is None:
+            if self._deps.catalog.named(name) is None:
                 await self._save(
-                    NetworkRecord(id=hex_id(), name=name, driver=driver, created_ns=self._kit.clock.now_ns())
+                    NetworkRecord(id=hex_id(), name=name, driver=driver, created_ns=self._deps.clock.now_ns())
                 )
-        known = self._kit.catalog.named("bridge")
-        if self._kit.config.bridge == NO_BRIDGE:
+        known = self._deps.catalog.named("bridge")
+        if self._deps.config.bridge == NO_BRIDGE:
             if known is not None and not self._used(known):
                 await self._give_up(known)
-                await self._kit.records.write(Delete(model.NETWORKS, known.id))
+                await self._deps.records.write(Delete(model.NETWORKS, known.id))
         elif known is None or not await self._still_fits(known):
             await self._save(await self._default_bridge(known))
 
     async def take_along(self) -> None:
         """At the daemon's end, remove the default bridge if no container uses it, and rules without a purpose. The
         record stays, so the network will be the same at the next start."""
-        known = self._kit.catalog.named("bridge")
+        known = self._deps.catalog.named("bridge")
         if known is None or self._used(known):
             return
         await self._give_up(known)
-        await self._kit.plumbing.rules.write()
+        await self._deps.kernel.rules.write()
 
     def _used(self, known: NetworkRecord) -> bool:
-        return any(made.network_id == known.id for sandbox in self._kit.book.all() for made in sandbox.endpoints)
+        return any(made.network_id == known.id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints)
 
     async def _give_up(self, known: NetworkRecord) -> None:
         """Remove the network, and its link unless another engine uses the link."""
-        self._kit.catalog.drop(known.id)
+        self._deps.catalog.drop(known.id)
         alone = all(str(network) == known.subnet for network in await self._on(known.bridge))
-        if alone and not await self._kit.plumbing.is_anothers(known.bridge):
-            await self._kit.plumbing.remove_link(known.bridge)
+        if alone and not await self._deps.kernel.is_anothers(known.bridge):
+            await self._deps.kernel.remove_link(known.bridge)
 
     async def _on(self, link: str) -> list[IPv4Network]:
         """Where a link leads."""
-        return [network for name, network in await self._kit.plumbing.routes() if name == link]
+        return [network for name, network in await self._deps.kernel.routes() if name == link]
 
     async def _still_fits(self, known: NetworkRecord) -> bool:
         """Whether the default bridge can stay. It always stays while containers use it. Otherwise it has to go if its
@@ -71,7 +71,7 @@ class Predefined:
         changed."""
         if self._used(known):
             return True
-        config = self._kit.config
+        config = self._deps.config
         if known.mtu != config.mtu or (known.icc, known.masquerade) != (config.icc, config.ip_masq):
             return False
         pool6 = self._pool6(known.id, known.pool6)
@@ -83,36 +83,36 @@ class Predefined:
             return False
         if own := await self._own_address():
             return f"{known.gateway}/{known.subnet.partition('/')[2]}" == str(own)
-        mine = self._kit.catalog.subnets[known.id].network
+        mine = self._deps.catalog.subnets[known.id].network
         return not any(
-            mine.overlaps(network) for link, network in await self._kit.plumbing.routes() if link != known.bridge
+            mine.overlaps(network) for link, network in await self._deps.kernel.routes() if link != known.bridge
         )
 
     async def _has_its_link(self, known: NetworkRecord) -> bool:
-        if self._kit.config.bridge:
-            return known.bridge == self._kit.config.bridge
+        if self._deps.config.bridge:
+            return known.bridge == self._deps.config.bridge
         there = await self._on(known.bridge)
-        ours = not await self._kit.plumbing.is_anothers(known.bridge) and (
+        ours = not await self._deps.kernel.is_anothers(known.bridge) and (
             not there or IPv4Network(known.subnet) in there
         )
         return ours and bool(OWN_NAME.fullmatch(known.bridge))
 
     async def _own_address(self) -> IPv4Interface | None:
         """The configured address of the default bridge, or that of the user's own bridge."""
-        config = self._kit.config
+        config = self._deps.config
         if config.bip:
             return IPv4Interface(config.bip)
-        return await self._kit.plumbing.address_of(config.bridge) if config.bridge else None
+        return await self._deps.kernel.address_of(config.bridge) if config.bridge else None
 
     async def _free_name(self) -> str:
         """An unused name for a link."""
         number = 0
-        while await self._kit.plumbing.link_exists(f"shoal{number}"):
+        while await self._deps.kernel.link_exists(f"shoal{number}"):
             number += 1
         return f"shoal{number}"
 
     async def _default_bridge(self, known: NetworkRecord | None) -> NetworkRecord:
-        config = self._kit.config
+        config = self._deps.config
         if known is not None:
             await self._give_up(known)
         link = config.bridge or await self._free_name()
@@ -122,7 +122,7 @@ class Predefined:
             subnet = IPv4Network(config.fixed_cidr)
             gateway = subnet[1]
         else:
-            subnet = choose_subnet(config.pools, self._kit.catalog.taken(await self._kit.plumbing.routes()))
+            subnet = choose_subnet(config.pools, self._deps.catalog.taken(await self._deps.kernel.routes()))
             gateway = subnet[1]
         # raises if `fixed_cidr` is not part of the subnet
         checked = make_subnet(str(subnet), str(gateway), config.fixed_cidr)
@@ -132,7 +132,7 @@ class Predefined:
             id=network_id,
             name="bridge",
             driver="bridge",
-            created_ns=known.created_ns if known else self._kit.clock.now_ns(),
+            created_ns=known.created_ns if known else self._deps.clock.now_ns(),
             subnet=str(subnet),
             gateway=str(gateway),
             ip_range=config.fixed_cidr,
@@ -152,26 +152,26 @@ class Predefined:
 
     def _pool6(self, network_id: str, present: PoolRecord | None) -> PoolRecord | None:
         """The configured IPv6 subnet, or else the present one, or a free one. None for a bridge without IPv6."""
-        config = self._kit.config
+        config = self._deps.config
         if not (config.ipv6 or config.bip6 or config.fixed_cidr_v6):
             return None
         if config.bip6:
             own = IPv6Interface(config.bip6)
-            wish = IPAMConfig(subnet=str(own.network), gateway=str(own.ip), ip_range=config.fixed_cidr_v6)
+            ipam = IPAMConfig(subnet=str(own.network), gateway=str(own.ip), ip_range=config.fixed_cidr_v6)
         elif config.fixed_cidr_v6:
-            wish = IPAMConfig(subnet=config.fixed_cidr_v6)
+            ipam = IPAMConfig(subnet=config.fixed_cidr_v6)
         else:
-            wish = IPAMConfig(subnet=present.subnet if present else "", gateway=present.gateway if present else "")
-        others = () if wish.subnet else self._kit.catalog.subnets6.values()
-        pool = subnets.pool6(wish, others, network_id, enabled=True)
+            ipam = IPAMConfig(subnet=present.subnet if present else "", gateway=present.gateway if present else "")
+        others = () if ipam.subnet else self._deps.catalog.subnets6.values()
+        pool = subnets.pool6(ipam, others, network_id, enabled=True)
         assert pool is not None
         subnet = make_subnet6(pool.subnet, pool.gateway)
         way_out = _way_out("default-gateway-v6", model.AUXILIARY_GATEWAY6, config.default_gateway_v6, subnet)
         return replace(pool, auxiliary=way_out)
 
     async def _save(self, record: NetworkRecord) -> None:
-        await self._kit.records.write(Put(model.NETWORKS, record.id, record))
-        self._kit.catalog.add(record)
+        await self._deps.records.write(Put(model.NETWORKS, record.id, record))
+        self._deps.catalog.add(record)
 
 
 def _way_out(flag: str, key: str, gateway: str, subnet: Subnet[IPv4Address] | Subnet[IPv6Address]) -> dict[str, str]:

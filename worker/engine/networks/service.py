@@ -12,28 +12,28 @@ from api.types.network import Network, NetworkCreate, NetworkCreated
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import macvlan, model
-from worker.engine.networks.deps import Kit
+from worker.engine.networks.deps import Deps
 from worker.engine.networks.filters import matcher
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.model import NetworkRecord
-from worker.engine.networks.sandbox.release import Leaving
+from worker.engine.networks.sandbox.release import Releaser
 from worker.engine.networks.store import PREDEFINED, shown
 
 REMOVED_AT_ONCE = 32
 """Other changes of networks wait meanwhile."""
 
 
-class Administration:
+class NetworkService:
     """Backs the /networks endpoints, under the controller's lock of changes."""
 
-    def __init__(self, kit: Kit, leaving: Leaving) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, leaving: Releaser) -> None:
+        self._deps = deps
         self._leaving = leaving
 
-    async def create_asked(self, body: NetworkCreate) -> NetworkCreated:
+    async def create_requested(self, body: NetworkCreate) -> NetworkCreated:
         """`POST /networks/create`: the daemon's default options count where neither the request nor a configuration
         network has an option."""
-        defaults = self._kit.config.default_options.get(body.driver or "bridge")
+        defaults = self._deps.config.default_options.get(body.driver or "bridge")
         if defaults and body.config_from is None:
             body = replace(body, options={**defaults, **(body.options or {})})
         return await self.create(body)
@@ -41,41 +41,41 @@ class Administration:
     async def make_for_swarm(self, network_id: str, body: NetworkCreate) -> None:
         """Make a network that the swarm's managers know, on this node; idempotent. An unused network that had the same
         name before goes."""
-        if network_id in self._kit.catalog.networks:
+        if network_id in self._deps.catalog.networks:
             return
-        before = self._kit.catalog.named(body.name)
+        before = self._deps.catalog.named(body.name)
         if before is not None and before.for_swarm:
             await self.remove(before.id, by_swarm=True)
         await self.create(body, network_id)
 
     async def create(self, body: NetworkCreate, network_id: str = "") -> NetworkCreated:
         """Make a network. `network_id`: the swarm's id for it."""
-        async with self._kit.changes:
-            parents = macvlan.candidates(self._kit.catalog.options_of(body))
-            present = [each for each in parents if await self._kit.plumbing.link_exists(each)]
-            record = self._kit.catalog.plan(
+        async with self._deps.changes:
+            parents = macvlan.candidates(self._deps.catalog.options_of(body))
+            present = [each for each in parents if await self._deps.kernel.link_exists(each)]
+            record = self._deps.catalog.plan(
                 body,
                 network_id or hex_id(),
-                self._kit.clock.now_ns(),
-                self._kit.config.pools,
-                await self._kit.plumbing.routes(),
+                self._deps.clock.now_ns(),
+                self._deps.config.pools,
+                await self._deps.kernel.routes(),
                 present,
             )
             record = replace(record, for_swarm=bool(network_id))
             if not record.config_only:
                 await self._check_host(record)
-            await self._kit.records.write(Put(model.NETWORKS, record.id, record))
-            self._kit.catalog.add(record)
+            await self._deps.records.write(Put(model.NETWORKS, record.id, record))
+            self._deps.catalog.add(record)
             if not record.config_only:
                 await self._build(record)
-        self._kit.tell("create", record, "")
+        self._deps.emit("create", record, "")
         return NetworkCreated(id=record.id)
 
     async def make_gateway(self, networks: Iterable[NetworkRecord]) -> bool:
         """Make the bridge between overlays and the world, if one of these networks needs the bridge and it does not
         exist. Returns whether it was made."""
         needed = any(record.is_overlay and not record.internal for record in networks)
-        if not needed or self._kit.catalog.named(model.GATEWAY_NETWORK) is not None:
+        if not needed or self._deps.catalog.named(model.GATEWAY_NETWORK) is not None:
             return False
         with contextlib.suppress(Conflict):  # another container has just made the bridge
             await self.create(
@@ -86,41 +86,41 @@ class Administration:
     async def _check_host(self, record: NetworkRecord) -> None:
         if record.ipv6 and not links6.usable():
             raise NotSupported("EnableIPv6: IPv6 is switched off on this host (net.ipv6.conf.all.disable_ipv6)")
-        if record.bridge and await self._kit.plumbing.link_exists(record.bridge):
+        if record.bridge and await self._deps.kernel.link_exists(record.bridge):
             raise Conflict(f"bridge name {record.bridge} is already used by a link of the host")
 
     async def _build(self, record: NetworkRecord) -> None:
         try:
-            await self._kit.plumbing.ensure_network(record)
-            await self._kit.plumbing.rules.write()
-            await self._kit.plumbing.forget_networks(record)
+            await self._deps.kernel.ensure_network(record)
+            await self._deps.kernel.rules.write()
+            await self._deps.kernel.forget_networks(record)
         except BaseException:
             await self._take_away(record)
             raise
 
     async def _take_away(self, *records: NetworkRecord) -> None:
         for record in records:
-            self._kit.catalog.drop(record.id)
+            self._deps.catalog.drop(record.id)
         made = [record for record in records if not record.config_only]
         if made:
-            await self._kit.plumbing.rules.write()
-            await self._kit.plumbing.remove_networks(made)
-            await self._kit.plumbing.forget_networks(*made)
-        await self._kit.records.write(*(Delete(model.NETWORKS, record.id) for record in records))
+            await self._deps.kernel.rules.write()
+            await self._deps.kernel.remove_networks(made)
+            await self._deps.kernel.forget_networks(*made)
+        await self._deps.records.write(*(Delete(model.NETWORKS, record.id) for record in records))
 
     async def remove(self, ref: str, *, by_swarm: bool = False) -> None:
         """`DELETE /networks/{id}`. Raises NotFound, Forbidden (predefined, the swarm's, or in use)."""
-        async with self._kit.changes:
+        async with self._deps.changes:
             record = await self._removable(ref, by_swarm=by_swarm)
             await self._take_away(record)
-        self._kit.tell("destroy", record, "")
+        self._deps.emit("destroy", record, "")
 
     async def prune(self, networks: Sequence[str]) -> list[str]:
         """Remove these networks, except those in use or gone meanwhile. Returns the ids of the removed networks. The
         host's rules are written once for many networks: they grow with the number of networks."""
         gone: list[NetworkRecord] = []
         for start in range(0, len(networks), REMOVED_AT_ONCE):
-            async with self._kit.changes:
+            async with self._deps.changes:
                 found = []
                 for network in networks[start : start + REMOVED_AT_ONCE]:
                     with contextlib.suppress(Conflict, Forbidden, NotFound):
@@ -129,34 +129,34 @@ class Administration:
                     await self._take_away(*found)
             gone += found
         for record in gone:
-            self._kit.tell("destroy", record, "")
+            self._deps.emit("destroy", record, "")
         return [record.id for record in gone]
 
     async def _removable(self, ref: str, *, by_swarm: bool = False) -> NetworkRecord:
-        record = self._kit.catalog.resolve(ref)
+        record = self._deps.catalog.resolve(ref)
         if self._in_use(record):
             await self._leaving.over()
         members = [
             (sandbox.container_name, made)
-            for sandbox in self._kit.book.all()
+            for sandbox in self._deps.sandboxes.all()
             for made in sandbox.endpoints
             if made.network_id == record.id
         ]
-        self._kit.catalog.check_removal(record, in_use=self._in_use(record), members=members, by_swarm=by_swarm)
+        self._deps.catalog.check_removal(record, in_use=self._in_use(record), members=members, by_swarm=by_swarm)
         return record
 
     def _in_use(self, record: NetworkRecord) -> bool:
-        catalog = self._kit.catalog
+        catalog = self._deps.catalog
         subnet = catalog.subnets.get(record.id) or catalog.subnets6.get(record.id)
         return subnet is not None and bool(subnet.used)
 
     def inspect(self, ref: str) -> Network:
         """`GET /networks/{id}`. Raises NotFound."""
-        return shown(self._kit.catalog.resolve(ref), self._kit.book.all())
+        return shown(self._deps.catalog.resolve(ref), self._deps.sandboxes.all())
 
     def list(self, filters: Mapping[str, Sequence[str]]) -> list[Network]:
         """`GET /networks`, predefined ones first."""
-        used = {made.network_id for sandbox in self._kit.book.all() for made in sandbox.endpoints}
+        used = {made.network_id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints}
         wanted: Callable[[NetworkRecord], bool] = matcher(filters, lambda record: record.id in used)
-        order = sorted(self._kit.catalog.networks.values(), key=lambda one: (one.name not in PREDEFINED, one.name))
-        return [shown(record, self._kit.book.all()) for record in order if wanted(record)]
+        order = sorted(self._deps.catalog.networks.values(), key=lambda one: (one.name not in PREDEFINED, one.name))
+        return [shown(record, self._deps.sandboxes.all()) for record in order if wanted(record)]

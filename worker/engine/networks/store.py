@@ -25,7 +25,7 @@ PREDEFINED = ("bridge", "host", "none")
 _MTU_RANGE = range(68, 65536)
 
 
-class Catalog:
+class NetworkStore:
     """The networks by id, with their subnets."""
 
     def __init__(self) -> None:
@@ -164,7 +164,7 @@ class Catalog:
             config_from=body.config_from.network if body.config_from is not None else "",
         )
 
-    def check_ahead(self, body: NetworkCreate) -> None:
+    def precheck(self, body: NetworkCreate) -> None:
         """Raises the errors that dockerd tells before those of a swarm."""
         self.check_name(body)
         if body.config_only:

@@ -17,7 +17,7 @@ from worker.engine.networks.model import NetworkRecord
 from worker.engine.networks.ports import allocator as port_allocator
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.sanitize import check_lines
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
 def check_texts(request: NetworkRequest) -> None:
@@ -64,7 +64,7 @@ def check_settings(settings: EndpointSettings) -> None:
 
 
 def check(
-    request: NetworkRequest, catalog: Catalog, config: NetworkConfig, *, stored: bool = False
+    request: NetworkRequest, catalog: NetworkStore, config: NetworkConfig, *, stored: bool = False
 ) -> list[NetworkRecord]:
     """Check networks, addresses, name servers and ports. Answers the networks to join.
 
@@ -84,7 +84,7 @@ def check(
             settings = replace(settings, aliases=None)
         if not network.is_overlay and (network.joinable or not stored):
             with _config_of(network.name):
-                addresses.wished(network, settings, catalog)
+                addresses.requested(network, settings, catalog)
     publishing = [network for network in networks if network.bridge and not network.internal]
     _check_own(request, config, ipv6=not publishing or any(network.ipv6 for network in publishing))
     return networks
@@ -105,7 +105,7 @@ def _check_own(request: NetworkRequest, config: NetworkConfig, *, ipv6: bool) ->
         etcfiles.parse_extra_host(entry, ["0.0.0.0"])
     if request.mac_address:
         addresses.check_mac(request.mac_address)
-    port_allocator.wishes(
+    port_allocator.port_requests(
         request.ports, request.exposed, request.publish_all, config.ip, ipv6=ipv6, carried=config.userland_proxy
     )
     for key in request.exposed:

@@ -21,7 +21,15 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from api.types.base import Api
-from worker.engine.pluginclient.protocol import VOLUME, Address, Kind, Plugin, Silent, TLSConfig, Unknown
+from worker.engine.pluginclient.protocol import (
+    VOLUME,
+    Address,
+    Kind,
+    Plugin,
+    PluginUnreachable,
+    TLSConfig,
+    UnknownPlugin,
+)
 
 log = logging.getLogger(__name__)
 SOCKETS = (Path("/run/docker/plugins"),)
@@ -107,7 +115,7 @@ class Finder:
             for path in (directory / f"{name}{suffix}" for directory in self._specs for suffix in SUFFIXES):
                 if path.exists():
                     return Plugin(name, _read_spec(path), kind=kind)
-        raise Unknown(f'error looking up {kind.words} {name}: plugin "{name}" not found')
+        raise UnknownPlugin(f'error looking up {kind.words} {name}: plugin "{name}" not found')
 
     async def awaited(self, name: str) -> Plugin:
         """As `driver`, but waits a while for a plugin to appear, unless the name is impossible."""
@@ -117,7 +125,7 @@ class Finder:
         while True:
             try:
                 return await self.driver(name)
-            except (Unknown, Silent) as error:
+            except (UnknownPlugin, PluginUnreachable) as error:
                 if time.monotonic() >= until:
                     raise
                 if not waiting:

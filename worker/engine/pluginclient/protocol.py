@@ -21,7 +21,7 @@ ASK_S = 10.0
 """For questions."""
 ACT_S = 120.0
 """Timeout for creating, mounting and removing storage; a plugin may have to wait for a network."""
-ANSWER_BYTES_MAX = 16 << 20
+RESPONSE_BYTES_MAX = 16 << 20
 
 
 class Kind(msgspec.Struct, frozen=True):
@@ -65,11 +65,11 @@ class Refused(Internal):
     """The plugin answered with an error of its own."""
 
 
-class Silent(Internal):
+class PluginUnreachable(Internal):
     """Nobody listens at the plugin's address."""
 
 
-class Unknown(NotFound):
+class UnknownPlugin(NotFound):
     """No plugin has this name."""
 
 
@@ -110,10 +110,10 @@ class Plugin:
         """The handshake; returns whether the plugin is of its kind. Raises Internal without an answer."""
         if not self._handshake:
             return True
-        answer = await self.post("Plugin.Activate", None, ASK_S, Activation)
-        return self.kind.subsystem in (answer.implements or [])
+        response = await self.post("Plugin.Activate", None, ASK_S, Activation)
+        return self.kind.subsystem in (response.implements or [])
 
-    async def post(self, method: str, body: Any, timeout_s: float, answer: type[T]) -> T:
+    async def post(self, method: str, body: Any, timeout_s: float, reply: type[T]) -> T:
         """A call of the plugin protocol. Raises Internal."""
         connector = (
             aiohttp.UnixConnector(str(self._address.socket))
@@ -133,9 +133,9 @@ class Plugin:
         except TimeoutError:
             raise Internal(f"plugin {self.name} at {self._address}: no answer to {method} in {timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError) as error:
-            kind = Silent if isinstance(error, aiohttp.ClientConnectorError) else Internal
+            kind = PluginUnreachable if isinstance(error, aiohttp.ClientConnectorError) else Internal
             raise kind(f"error looking up {self.kind.words} {self.name}: {self._address}: {error}") from None
-        return self._decode(method, response.status, raw, answer)
+        return self._decode(method, response.status, raw, reply)
 
     def _decode(self, method: str, status: int, raw: bytes, kind: type[T]) -> T:
         try:
@@ -158,8 +158,8 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
     data = bytearray()
     async for chunk in response.content.iter_chunked(1 << 16):
         data += chunk
-        if len(data) > ANSWER_BYTES_MAX:
-            raise aiohttp.ClientPayloadError(f"an answer of more than {ANSWER_BYTES_MAX} bytes")
+        if len(data) > RESPONSE_BYTES_MAX:
+            raise aiohttp.ClientPayloadError(f"an answer of more than {RESPONSE_BYTES_MAX} bytes")
     return bytes(data)
 
 

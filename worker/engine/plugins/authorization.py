@@ -18,7 +18,7 @@ class Verdict(Api):
 
 
 class AuthorizationPlugins:
-    """Satisfies `api.server.authorization.Gate`. The plugins are looked up for each request
+    """Satisfies `api.server.authorization.AuthzMiddleware`. The plugins are looked up for each request
     anew."""
 
     def __init__(self, names: Sequence[str], finder: Finder | None = None) -> None:

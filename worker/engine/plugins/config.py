@@ -154,12 +154,12 @@ def _check(config: PluginConfig) -> None:
         raise InvalidArgument(f"invalid plugin config: Interface.Socket: {config.interface.socket!r} is no file name")
     if config.work_dir and not config.work_dir.startswith("/"):
         raise InvalidArgument(f"invalid plugin config: WorkDir: {config.work_dir!r} is not an absolute path")
-    if config.propagated_mount and not _is_place(config.propagated_mount):
+    if config.propagated_mount and not _is_path(config.propagated_mount):
         raise InvalidArgument(
             f"invalid plugin config: PropagatedMount: {config.propagated_mount!r} is not an absolute path below /"
         )
     for mount in config.mounts:
-        if not _is_place(mount.destination):
+        if not _is_path(mount.destination):
             raise InvalidArgument(
                 f"invalid plugin config: Mounts: {mount.name!r} has no absolute destination: {mount.destination!r}"
             )
@@ -168,7 +168,7 @@ def _check(config: PluginConfig) -> None:
             raise InvalidArgument(f"invalid plugin config: Env: {env.name!r} can't be the name of a variable")
 
 
-def _is_place(path: str) -> bool:
+def _is_path(path: str) -> bool:
     return path.startswith("/") and ".." not in path.split("/") and path.strip("/") != ""
 
 

@@ -37,7 +37,7 @@ from worker.engine.plugins.config import PluginConfig, check_supported
 from worker.engine.plugins.filters import matcher
 from worker.engine.plugins.instance import LISTEN_S, Instance
 from worker.engine.plugins.model import TABLE, PluginRecord, stand_in
-from worker.engine.plugins.plan import SHORT, Place
+from worker.engine.plugins.plan import SHORT, PluginPaths
 from worker.engine.plugins.privileges import privileges
 from worker.engine.plugins.runner import Runner
 from worker.engine.plugins.views import shown, shown_first
@@ -133,9 +133,9 @@ class Plugins:
         for name in await self._disk.run(_entries, self._installed):
             record = known.get(name)
             if record is None:
-                await self._disk.run(roots.remove, self._place(name))
+                await self._disk.run(roots.remove, self._paths(name))
             elif not record.enabled:
-                await self._disk.run(roots.take_down, self._place(name))
+                await self._disk.run(roots.take_down, self._paths(name))
         await self._collect()
 
     async def settle(self) -> None:
@@ -320,13 +320,13 @@ class Plugins:
         """See `progress.drive`."""
         return await drive(work, send)
 
-    async def set(self, name: str, wishes: Sequence[str]) -> None:
+    async def set(self, name: str, assignments: Sequence[str]) -> None:
         """Change the settings of a disabled plugin. Raises NotFound, Conflict (an enabled plugin), InvalidArgument."""
         async with self._locks.of(self._get(name).full_name):
             record = self._get(name)
             if record.enabled:
                 raise Conflict(f"cannot set on an active plugin, disable plugin {record.full_name} before setting")
-            overrides = settings.changed(self._configs[record.full_name], record.overrides, wishes)
+            overrides = settings.changed(self._configs[record.full_name], record.overrides, assignments)
             await self._save(replace(record, overrides=overrides))
 
     # --- enabling ---------------------------------------------------------------------------------------------------
@@ -342,7 +342,7 @@ class Plugins:
             check_supported(record.full_name, self._configs[record.full_name])
             instance = await self._instance(record)
             if record.upgraded:
-                await self._disk.run(roots.forget_writes, self._place(record.id))
+                await self._disk.run(roots.forget_writes, self._paths(record.id))
             try:
                 await instance.begin(timeout_s or LISTEN_S)
             except (ShoalError, OSError) as error:
@@ -384,7 +384,7 @@ class Plugins:
                 await self._disable(record)
             await self._records.write(Delete(TABLE, record.id))
             del self._plugins[record.full_name], self._configs[record.full_name]
-            await self._disk.run(roots.remove, self._place(record.id))
+            await self._disk.run(roots.remove, self._paths(record.id))
             await self._collect()
         self._publish("remove", record)
 
@@ -398,7 +398,7 @@ class Plugins:
         return Instance(
             record,
             self._configs[record.full_name],
-            self._place(record.id),
+            self._paths(record.id),
             layers,
             self._runner,
             self._disk,
@@ -410,8 +410,8 @@ class Plugins:
         await self._records.write(Put(TABLE, record.id, record), happened=True)
         self._plugins[record.full_name] = record
 
-    def _place(self, plugin_id: str) -> Place:
-        return Place(self._installed / plugin_id, self._sockets / plugin_id[:SHORT])
+    def _paths(self, plugin_id: str) -> PluginPaths:
+        return PluginPaths(self._installed / plugin_id, self._sockets / plugin_id[:SHORT])
 
     def _publish(self, action: str, record: PluginRecord) -> None:
         self._events.publish("plugin", action, record.id, {"name": record.full_name})
@@ -438,13 +438,13 @@ class Plugins:
             raise NotFound(f"error looking up {kind.words} {text}: plugin {record.full_name} is disabled")
         if kind.interface not in config.interface.types:
             raise NotFound(f'error looking up {kind.words} {text}: plugin "{text}" does not implement {kind.subsystem}')
-        place = self._place(record.id)
+        paths = self._paths(record.id)
         return Plugin(
             record.full_name,
             Address(socket=instance.socket),
             kind=kind,
-            home=place.home,
-            on_host=lambda path: place.on_host(path, config.propagated_mount),
+            home=paths.home,
+            on_host=lambda path: paths.on_host(path, config.propagated_mount),
             handshake=False,
         )
 

@@ -23,7 +23,7 @@ from worker.engine.interfaces import ContainerPlan, Process
 from worker.engine.plugins import roots, settings
 from worker.engine.plugins.config import PluginConfig
 from worker.engine.plugins.model import PluginRecord
-from worker.engine.plugins.plan import Place, build, process_io
+from worker.engine.plugins.plan import PluginPaths, build, process_io
 from worker.engine.plugins.runner import Runner
 from worker.engine.runtime.host import DeviceNode, all_devices, device_node
 
@@ -53,7 +53,7 @@ class Instance:
         self,
         record: PluginRecord,
         config: PluginConfig,
-        place: Place,
+        paths: PluginPaths,
         layers: Sequence[Path],
         runner: Runner,
         disk: Pool,
@@ -62,7 +62,7 @@ class Instance:
     ) -> None:
         self._record = record
         self._config = config
-        self._place = place
+        self._paths = paths
         self._layers = layers
         self._runner = runner
         self._disk = disk
@@ -77,7 +77,7 @@ class Instance:
 
     @property
     def socket(self) -> Path:
-        return self._place.sockets / self._config.interface.socket
+        return self._paths.sockets / self._config.interface.socket
 
     async def begin(self, listen_s: float = LISTEN_S) -> None:
         """Start the plugin, with `listen_s` to begin listening. Raises ShoalError with the reason; nothing is left
@@ -98,7 +98,7 @@ class Instance:
         the background."""
         runtime = await self._runner.runtime()
         try:
-            process = await runtime.adopt(self._record.id, process_io(self._place), self._place.exit_file)
+            process = await runtime.adopt(self._record.id, process_io(self._paths), self._paths.exit_file)
             if process is not None:
                 await self._listening(process)
                 self._process = process
@@ -127,15 +127,15 @@ class Instance:
         """Create, start, and wait for the plugin to listen."""
         runtime = await self._runner.runtime()
         await runtime.delete(self._record.id)  # an adopted process without a listener still runs
-        await self._disk.run(roots.clear_sockets, self._place)
+        await self._disk.run(roots.clear_sockets, self._paths)
         host = await self._runner.host()
-        spec = build(self._record, self._config, self._place, await self._disk.run(self._devices), host)
+        spec = build(self._record, self._config, self._paths, await self._disk.run(self._devices), host)
         plan = ContainerPlan(
             id=self._record.id,
-            bundle=self._place.bundle,
+            bundle=self._paths.bundle,
             spec=spec,
-            io=process_io(self._place),
-            exit_file=self._place.exit_file,
+            io=process_io(self._paths),
+            exit_file=self._paths.exit_file,
         )
         process = await runtime.create(plan)
         try:
@@ -161,7 +161,7 @@ class Instance:
                 while not await self._answers():
                     await asyncio.wait([ended], timeout=POLL_S)
                     if ended.done():
-                        said = await self._disk.run(_last_words, self._place.log)
+                        said = await self._disk.run(_last_words, self._paths.log)
                         raise Internal(
                             f"it ended with code {ended.result().code} before it listened on {socket}"
                             f"{f': {said}' if said else ''}"
@@ -227,10 +227,10 @@ class Instance:
 
     async def _prepare(self) -> None:
         propagated = bool(self._config.propagated_mount)
-        await self._disk.run(roots.prepare, self._place, self._layers, propagated=propagated)
+        await self._disk.run(roots.prepare, self._paths, self._layers, propagated=propagated)
 
     async def _clear(self) -> None:
-        await self._disk.run(roots.take_down, self._place)
+        await self._disk.run(roots.take_down, self._paths)
 
 
 def _last_words(path: Path) -> str:

@@ -42,10 +42,10 @@ class PluginRecord(Record, kw_only=True, frozen=True):
 
 def stand_in(plugin_id: str, damaged: Damaged) -> PluginRecord:
     """A disabled plugin in place of an unreadable record: listed, with all its files, and removable."""
-    told = {key: value for key, value in damaged.fields.items() if isinstance(value, str)}
+    fields = {key: value for key, value in damaged.fields.items() if isinstance(value, str)}
     return PluginRecord(
         id=plugin_id,
-        name=told.get("name") or plugin_id,
-        tag=told.get("tag") or "latest",
-        artifact=told.get("artifact", ""),
+        name=fields.get("name") or plugin_id,
+        tag=fields.get("tag") or "latest",
+        artifact=fields.get("artifact", ""),
     )

@@ -25,7 +25,7 @@ SHORT = 12
 ALL_DEVICES = "a *:* rwm"
 
 
-class Place(msgspec.Struct, frozen=True):
+class PluginPaths(msgspec.Struct, frozen=True):
     """The files of a plugin."""
 
     home: Path
@@ -79,13 +79,13 @@ class Place(msgspec.Struct, frozen=True):
         return str(self.merged / inside.relative_to("/"))
 
 
-def process_io(place: Place) -> ProcessIO:
+def process_io(paths: PluginPaths) -> ProcessIO:
     """Output goes to a log of bounded size."""
-    return ProcessIO(log_path=place.log, log_max_bytes=LOG_BYTES_MAX, log_max_files=LOG_FILES_MAX)
+    return ProcessIO(log_path=paths.log, log_max_bytes=LOG_BYTES_MAX, log_max_files=LOG_FILES_MAX)
 
 
 def build(
-    record: PluginRecord, config: PluginConfig, place: Place, devices: Sequence[DeviceNode], host: Host
+    record: PluginRecord, config: PluginConfig, paths: PluginPaths, devices: Sequence[DeviceNode], host: Host
 ) -> dict[str, Any]:
     """The content of the plugin's config.json for the OCI runtime.
 
@@ -106,8 +106,8 @@ def build(
                 user=spec.User(config.user.uid, config.user.gid),
                 capabilities=wanted,
             ),
-            rootfs=place.merged,
-            mounts=_mounts(record, config, place),
+            rootfs=paths.merged,
+            mounts=_mounts(record, config, paths),
             new_netns=config.network.type != "host",
             pid_ns="host" if config.pid_host else "",
             ipc_ns="host" if config.ipc_host else "",
@@ -119,15 +119,15 @@ def build(
     )
 
 
-def _mounts(record: PluginRecord, config: PluginConfig, place: Place) -> list[spec.Mount]:
-    mounts = [spec.Mount(SOCKETS, str(place.sockets), options=("rbind", "rprivate"))]
+def _mounts(record: PluginRecord, config: PluginConfig, paths: PluginPaths) -> list[spec.Mount]:
+    mounts = [spec.Mount(SOCKETS, str(paths.sockets), options=("rbind", "rprivate"))]
     if LOG.interface in config.interface.types:
-        mounts.append(spec.Mount(LOGGING, str(place.logging), options=("rbind", "rprivate")))
+        mounts.append(spec.Mount(LOGGING, str(paths.logging), options=("rbind", "rprivate")))
     if config.network.type == "host":
         mounts += [spec.Mount(file, file, options=("rbind", "ro")) for file in ("/etc/hosts", "/etc/resolv.conf")]
     if config.propagated_mount:
         options = ("rbind", "rw", "rshared")
-        mounts.append(spec.Mount(config.propagated_mount, str(place.propagated), options=options))
+        mounts.append(spec.Mount(config.propagated_mount, str(paths.propagated), options=options))
     for mount in settings.mounts(config, record.overrides):
         kind = mount.type or "bind"
         if kind == "bind" and not (mount.source or "").startswith("/"):

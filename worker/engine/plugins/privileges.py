@@ -33,11 +33,11 @@ def privileges(config: PluginConfig) -> list[PluginPrivilege]:
 
 def check_granted(name: str, config: PluginConfig, granted: Sequence[PluginPrivilege]) -> None:
     """Raises InvalidArgument with the difference between the plugin's wishes and the grant."""
-    asked, given = _counted(privileges(config)), _counted(granted)
-    if asked != given:
-        parts = (("not granted", asked - given), ("not asked for", given - asked))
-        told = "; ".join(f"{what}: {_text(some)}" for what, some in parts if some)
-        raise InvalidArgument(f"plugin {name}: incorrect privileges: {told}")
+    requested, given = _counted(privileges(config)), _counted(granted)
+    if requested != given:
+        parts = (("not granted", requested - given), ("not asked for", given - requested))
+        text = "; ".join(f"{what}: {_text(some)}" for what, some in parts if some)
+        raise InvalidArgument(f"plugin {name}: incorrect privileges: {text}")
 
 
 _Count = Counter[tuple[str, tuple[str, ...]]]

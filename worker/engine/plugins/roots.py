@@ -13,58 +13,58 @@ from pathlib import Path
 from api.errors import Internal
 from base import faultpoint
 from worker.engine.files.tree import remove_tree
-from worker.engine.plugins.plan import Place
+from worker.engine.plugins.plan import PluginPaths
 from worker.engine.syscalls import mounts
 
 _MS_SHARED = 1 << 20
 
 
-def prepare(place: Place, layers: Sequence[Path], *, propagated: bool) -> None:
+def prepare(paths: PluginPaths, layers: Sequence[Path], *, propagated: bool) -> None:
     """Make all mounts for a plugin; idempotent. `layers` are lowest first. Raises Internal."""
     try:
-        for path in (place.upper, place.work, place.merged, place.bundle):
+        for path in (paths.upper, paths.work, paths.merged, paths.bundle):
             path.mkdir(mode=0o710, parents=True, exist_ok=True)
-        place.upper.chmod(0o755)  # becomes the plugin's /
-        remove_tree(place.logging)  # pipes of an earlier run
-        place.logging.mkdir(mode=0o700)
-        mounted = mounts_below(place.home)
-        if place.merged not in mounted:
-            mounts.overlay(layers, place.upper, place.work, place.merged)
-            mounts.make_private(place.merged)
+        paths.upper.chmod(0o755)  # becomes the plugin's /
+        remove_tree(paths.logging)  # pipes of an earlier run
+        paths.logging.mkdir(mode=0o700)
+        mounted = mounts_below(paths.home)
+        if paths.merged not in mounted:
+            mounts.overlay(layers, paths.upper, paths.work, paths.merged)
+            mounts.make_private(paths.merged)
         if propagated:
-            place.propagated.mkdir(mode=0o755, exist_ok=True)
-            if place.propagated not in mounted:
-                mounts.bind(place.propagated, place.propagated)
-                mounts.mount("none", place.propagated, None, _MS_SHARED)
+            paths.propagated.mkdir(mode=0o755, exist_ok=True)
+            if paths.propagated not in mounted:
+                mounts.bind(paths.propagated, paths.propagated)
+                mounts.mount("none", paths.propagated, None, _MS_SHARED)
     except OSError as error:
         raise Internal(f"preparing the plugin's file system: {error}") from error
     faultpoint.reach("plugin.mounted")
 
 
-def forget_writes(place: Place) -> None:
+def forget_writes(paths: PluginPaths) -> None:
     """Remove the plugin's own files from its root, and keep its PropagatedMount; idempotent, only for a stopped
     plugin."""
-    for path in (place.upper, place.work):
+    for path in (paths.upper, paths.work):
         remove_tree(path)
 
 
-def clear_sockets(place: Place) -> None:
+def clear_sockets(paths: PluginPaths) -> None:
     """An empty directory for the socket: the socket of an earlier run would answer to nobody."""
-    remove_tree(place.sockets)
-    place.sockets.mkdir(mode=0o700, parents=True)
+    remove_tree(paths.sockets)
+    paths.sockets.mkdir(mode=0o700, parents=True)
 
 
-def take_down(place: Place) -> None:
+def take_down(paths: PluginPaths) -> None:
     """Unmount everything, the plugin's own mounts first; idempotent. The plugin's files stay."""
-    remove_tree(place.sockets)
-    for target in reversed(mounts_below(place.home)):
+    remove_tree(paths.sockets)
+    for target in reversed(mounts_below(paths.home)):
         mounts.umount(target)
 
 
-def remove(place: Place) -> None:
+def remove(paths: PluginPaths) -> None:
     """Everything of a plugin; idempotent."""
-    take_down(place)
-    remove_tree(place.home)
+    take_down(paths)
+    remove_tree(paths.home)
 
 
 def mounts_below(directory: Path) -> list[Path]:

@@ -32,13 +32,13 @@ def devices(config: PluginConfig, overrides: Overrides) -> list[Device]:
     return [replace(device, path=overrides.paths.get(device.name, device.path)) for device in config.all_devices]
 
 
-def changed(config: PluginConfig, overrides: Overrides, wishes: Sequence[str]) -> Overrides:
+def changed(config: PluginConfig, overrides: Overrides, settings: Sequence[str]) -> Overrides:
     """`overrides` with more of them: `NAME=value`, `NAME.source=/path`, `NAME.path=/dev/...`; values of `args` are
     words. Raises InvalidArgument for unknown and for fixed settings."""
-    for wish in wishes:
-        key, _, value = wish.partition("=")
+    for requested in settings:
+        key, _, value = requested.partition("=")
         if not key:
-            raise InvalidArgument(f"invalid plugin setting {wish!r}: it is not NAME=value")
+            raise InvalidArgument(f"invalid plugin setting {requested!r}: it is not NAME=value")
         name, _, part = key.partition(".")
         overrides = _one(config, overrides, name, part, value)
     return overrides

@@ -55,7 +55,7 @@ class Repository:
         self._config = config
         self._session: aiohttp.ClientSession | None = None
         self._tls: ssl.SSLContext | bool = endpoint.verify
-        self._answered = False
+        self._responded = False
 
     async def __aenter__(self) -> Repository:
         if self.endpoint.certificates is not None and self.endpoint.base.scheme == "https":
@@ -63,7 +63,7 @@ class Repository:
         # A proxy (HTTPS_PROXY) is for the world outside: insecure registries are on the local network.
         outside = self.endpoint.verify
         self._session = aiohttp.ClientSession(
-            timeout=silence(self._config.answer_s),
+            timeout=silence(self._config.response_s),
             connector=aiohttp.TCPConnector(socket_factory=_watched_socket),
             auto_decompress=False,
             headers={"Accept-Encoding": "identity", "User-Agent": "shoal"},
@@ -126,12 +126,12 @@ class Repository:
         # Blob uploads and redirects may lead elsewhere: our credentials stay with the registry's own origin.
         if authorization and url.origin() == self.endpoint.base.origin():
             sent["Authorization"] = authorization
-        timeout = silence(None if method == "PUT" else self._config.answer_s)
+        timeout = silence(None if method == "PUT" else self._config.response_s)
         try:
             async with self._session.request(
                 method, url, headers=sent, data=data, ssl=self._tls, timeout=timeout
             ) as response:
-                self._answered = True
+                self._responded = True
                 yield response
         except aiohttp.ClientConnectorError as error:
             where = url.origin() / "v2/"  # nothing was asked yet
@@ -141,7 +141,7 @@ class Repository:
 
     async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
         """Run `work` until success, a lasting failure, or the last attempt."""
-        return await patiently(work, self._config, lambda: self._answered)
+        return await patiently(work, self._config, lambda: self._responded)
 
     # --- for pulls ---
 

@@ -21,7 +21,7 @@ class RegistryConfig(msgspec.Struct, frozen=True):
     Loopback is always insecure in this sense."""
     certificates: Path = DIRECTORY
     """A directory for each registry with certificates; see `certificates`."""
-    answer_s: float = 60
+    response_s: float = 60
     """How long a registry may be silent, except after an upload: storing a large layer can take many minutes."""
     retry_delay_s: float = 1.0
     """Before the second attempt; the delay doubles from there."""

@@ -37,10 +37,10 @@ async def distribution(reference: Reference, auth: AuthConfig | None, config: Re
             if type(error) is not Upstream and not endpoint.mirror:
                 break  # the registry itself has answered: credentials go no other way
     assert refused is not None, "there is always an endpoint"
-    raise told(refused)
+    raise error_for(refused)
 
 
-def told(error: ShoalError) -> ShoalError:
+def error_for(error: ShoalError) -> ShoalError:
     """A registry's refusal as a kind of error. `denied` is a 403, whatever the status."""
     if not isinstance(error, RegistryError):
         return error

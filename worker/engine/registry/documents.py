@@ -31,24 +31,26 @@ async def keep_documents(repository: Repository, ingestion: Ingestion, found: In
     """Keep the documents of an image; returns their blobs, the index first. An image is complete without its
     statements: those that the registry does not give are left out."""
     kept = [await ingestion.put(found.index), await ingestion.put(found.manifest)]
-    room = limits.STATEMENTS_MAX
+    remaining = limits.STATEMENTS_MAX
     for each in found.attached[:_ATTACHED_MAX]:
         try:
-            blobs, size = await _attached(repository, ingestion, each.digest, room)
+            blobs, size = await _attached(repository, ingestion, each.digest, remaining)
             kept += blobs
-            room -= size
+            remaining -= size
         except ShoalError as error:
             log.warning("attestations of an image are left out manifest=%s reason=%s", each.digest, error)
     return kept
 
 
-async def _attached(repository: Repository, ingestion: Ingestion, digest: str, room: int) -> tuple[Sequence[str], int]:
-    """The blobs of a manifest of statements, and their size. `room`: how large they may be."""
+async def _attached(
+    repository: Repository, ingestion: Ingestion, digest: str, remaining: int
+) -> tuple[Sequence[str], int]:
+    """The blobs of a manifest of statements, and their size. `remaining`: how large they may be."""
     raw, media_type, _ = await repository.manifest(digest)
     manifest = parse_manifest(raw, media_type)
     parts = [*([manifest.config] if manifest.config is not None else []), *manifest.layers]
     size = sum(part.size for part in parts)
-    if size > room:
+    if size > remaining:
         raise InvalidArgument(f"the attestations of an image are larger than {limits.STATEMENTS_MAX} bytes")
     blobs = [await ingestion.put(await repository.small_blob(part.digest, part.size)) for part in parts]
     return [await ingestion.put(raw), *blobs], size

@@ -21,7 +21,7 @@ from worker.engine.images.model import LayerRecord
 from worker.engine.images.progress import Report, state, step
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.interfaces import Blobs, Reader
+from worker.engine.registry.interfaces import BlobStore, Reader
 from worker.engine.registry.responses import RegistryError
 
 _PROGRESS_INTERVAL_S = 0.1
@@ -38,27 +38,27 @@ class LayerFetcher:
 
     async def fetch(
         self,
-        shelf: Blobs,
+        content_store: BlobStore,
         ingestion: Ingestion,
         layers: Sequence[Descriptor],
         diff_ids: Sequence[str],
         report: Report,
         *,
-        told: bool = True,
+        announced: bool = True,
     ) -> None:
-        """Download and unpack missing layers, in parallel. `told`: report those that are here, too."""
+        """Download and unpack missing layers, in parallel. `announced`: report those that are here, too."""
         known = 0
         for layer, diff_id in zip(layers, diff_ids, strict=True):
             if not ingestion.known_layer(diff_id):
                 break
-            if told:
+            if announced:
                 report(state("Already exists", _key(layer)))
             known += 1
         missing = list(zip(layers, diff_ids, strict=True))[known:]
         for layer, _diff_id in missing:
             report(state("Pulling fs layer", _key(layer)))
         chains = ["", *chain_ids(list(diff_ids))][known:]
-        async with self._transfer(shelf, ingestion, report) as transfer:
+        async with self._transfer(content_store, ingestion, report) as transfer:
             for layer, diff_id in missing:
                 transfer.begin(layer, diff_id)
             unpacked = [
@@ -68,20 +68,22 @@ class LayerFetcher:
         ingestion.layers += [task.result() for task in unpacked]
 
     async def fetch_in_turn(
-        self, shelf: Blobs, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
+        self, content_store: BlobStore, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
     ) -> None:
         """Download in parallel, and unpack in turn: only an unpacked layer tells the name of the next."""
-        async with self._transfer(shelf, ingestion, report) as transfer:
+        async with self._transfer(content_store, ingestion, report) as transfer:
             for layer in layers:
                 transfer.begin(layer)
             for layer in layers:
                 ingestion.layers.append(await transfer.unpack(layer, ingestion.chain))
 
     @contextlib.asynccontextmanager
-    async def _transfer(self, shelf: Blobs, ingestion: Ingestion, report: Report) -> AsyncIterator[_Transfer]:
+    async def _transfer(
+        self, content_store: BlobStore, ingestion: Ingestion, report: Report
+    ) -> AsyncIterator[_Transfer]:
         """Waits at the end for all that was begun. Raises the first error."""
         group, slots = asyncio.TaskGroup(), asyncio.Semaphore(self._config.downloads)
-        transfer = _Transfer(self._store, self._downloading, slots, shelf, ingestion, report, group)
+        transfer = _Transfer(self._store, self._downloading, slots, content_store, ingestion, report, group)
         try:
             async with group:
                 yield transfer
@@ -99,7 +101,7 @@ class _Transfer:
         store: ImageStore,
         downloading: WeakValueDictionary[str, asyncio.Lock],
         slots: asyncio.Semaphore,
-        shelf: Blobs,
+        content_store: BlobStore,
         ingestion: Ingestion,
         report: Report,
         group: asyncio.TaskGroup,
@@ -109,7 +111,7 @@ class _Transfer:
         self._store = store
         self._downloading = downloading
         self._slots = slots
-        self._shelf = shelf
+        self._content_store = content_store
         self._ingestion = ingestion
         self._report = report
         self._downloads: dict[str, asyncio.Task[None]] = {}
@@ -173,7 +175,7 @@ class _Transfer:
             if diff_id and layer.size >= limits.ARRIVING_MIN:
                 unpacking = self._store.unpacker.prepare_arriving(await disk.run(writer.arriving), diff_id)
                 self._early[layer.digest] = self.group.create_task(unpacking, name=f"follow {_key(layer)}")
-            await self._shelf.retried(lambda: self._receive(layer, writer))
+            await self._content_store.retried(lambda: self._receive(layer, writer))
             self._report(state("Verifying Checksum", _key(layer)))
             await disk.run(writer.commit, layer.digest)
         except InvalidArgument as error:
@@ -183,7 +185,7 @@ class _Transfer:
 
     async def _receive(self, layer: Descriptor, writer: BlobWriter) -> None:
         """Receive a layer, from where the last attempt broke off."""
-        async with self._shelf.open_blob(layer.digest, writer.size) as (body, start):
+        async with self._content_store.open_blob(layer.digest, writer.size) as (body, start):
             if start != writer.size:
                 writer.restart()
             last = 0.0

@@ -53,7 +53,7 @@ async def addresses_of(host: str) -> list[Address]:
             found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError, TimeoutError):
         return []  # behind a proxy names may mean nothing here
-    return [ipaddress.ip_address(str(place[0]).partition("%")[0]) for *_, place in found]
+    return [ipaddress.ip_address(str(address[0]).partition("%")[0]) for *_, address in found]
 
 
 def in_networks(addresses: Iterable[Address], networks: Iterable[str]) -> bool:

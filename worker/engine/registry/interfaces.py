@@ -13,7 +13,7 @@ class Reader(Protocol):
     async def read(self, n: int = -1) -> bytes: ...
 
 
-class Blobs(Protocol):
+class BlobStore(Protocol):
     """A place for the layers of caches, such as GitHub's cache service (`actionscache.ActionsCache`)."""
 
     def open_blob(self, digest: str, offset: int) -> AbstractAsyncContextManager[tuple[Reader, int]]: ...
@@ -27,7 +27,7 @@ class Blobs(Protocol):
     async def retried(self, work: Callable[[], Awaitable[T]]) -> T: ...
 
 
-class Shelf(Blobs, Protocol):
+class ContentStore(BlobStore, Protocol):
     """A place for whole caches: a registry's repository (`client.Repository`), or a directory of a build's client."""
 
     async def manifest(self, reference: str) -> tuple[bytes, str, str]: ...

@@ -34,7 +34,7 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.documents import Indexed, keep_documents
 from worker.engine.registry.download import LayerFetcher
 from worker.engine.registry.endpoints import endpoints
-from worker.engine.registry.interfaces import Blobs, Shelf
+from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import explain
 
 T = TypeVar("T")
@@ -133,18 +133,20 @@ class Puller:
         assert refused is not None, "there is always an endpoint"
         raise refused
 
-    async def read_image(self, shelf: Shelf, digest: str, platform: Platform, report: Report) -> str:
+    async def read_image(self, content_store: ContentStore, digest: str, platform: Platform, report: Report) -> str:
         """Bring an image here that gets no name; returns its id. `digest`: that of its index or manifest. Raises
         NotFound, InvalidArgument, Upstream."""
-        found = await self._find(shelf, digest, platform)
-        await self.store_unnamed(shelf, found, report)
+        found = await self._find(content_store, digest, platform)
+        await self.store_unnamed(content_store, found, report)
         return found.image_id
 
-    async def store_unnamed(self, shelf: Blobs, found: ResolvedImage, report: Report) -> None:
+    async def store_unnamed(self, content_store: BlobStore, found: ResolvedImage, report: Report) -> None:
         """Download an image and register it without a name, unless it is here already."""
         if found.image_id not in self._store.index.images:
             async with self._store.ingest() as ingestion:
-                await self.fetcher.fetch(shelf, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report)
+                await self.fetcher.fetch(
+                    content_store, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report
+                )
                 await ingestion.register(found.config, brought=True, later=True)
 
     @staticmethod
@@ -181,9 +183,9 @@ class Puller:
         known = digest and image in index.images_of(str(reference.with_digest(digest)))
         return (image, digest) if known and image in index.images_of(str(reference)) else None
 
-    async def _find(self, shelf: Shelf, reference: str, platform: Platform = HOST) -> ResolvedImage:
+    async def _find(self, content_store: ContentStore, reference: str, platform: Platform = HOST) -> ResolvedImage:
         """`reference`: a tag or digest."""
-        raw, media_type, digest = await shelf.manifest(reference)
+        raw, media_type, digest = await content_store.manifest(reference)
         manifest = parse_manifest(raw, media_type)
         where, index = "", None
         if manifest.is_index:
@@ -192,7 +194,7 @@ class Puller:
                 at = chosen.platform
                 where = str(Platform(at.os, at.architecture, at.variant).usual)
             above, entries = raw, manifest.manifests
-            raw, media_type, _digest = await shelf.manifest(chosen.digest)
+            raw, media_type, _digest = await content_store.manifest(chosen.digest)
             index = Indexed(above, raw, [each for each in entries if subject_of(each) == chosen.digest])
             manifest = parse_manifest(raw, media_type)
         if manifest.config is None:
@@ -200,7 +202,7 @@ class Puller:
         check_artifact(manifest.config, self._artifact)
         if manifest.config.size > limits.CONFIG_MAX:
             raise InvalidArgument(f"image configuration is larger than {limits.CONFIG_MAX} bytes")
-        config = await shelf.small_blob(manifest.config.digest, limits.CONFIG_MAX)
+        config = await content_store.small_blob(manifest.config.digest, limits.CONFIG_MAX)
         return replace(resolved_image(manifest, config, digest, where, artifact=bool(self._artifact)), index=index)
 
     async def _fetch(
@@ -220,7 +222,7 @@ class Puller:
                     await self.fetcher.fetch_in_turn(repository, ingestion, found.manifest.layers, report)
                 else:
                     documents = await self._with_documents(
-                        repository, ingestion, found, report, named=named, told=known is None
+                        repository, ingestion, found, report, named=named, announced=known is None
                     )
                 given = names if named else []
                 await ingestion.register(
@@ -245,11 +247,11 @@ class Puller:
         report: Report,
         *,
         named: bool,
-        told: bool,
+        announced: bool,
     ) -> Sequence[str]:
         """Get the layers and, for a name, the documents that go along with it; returns the documents."""
         layers = self.fetcher.fetch(
-            repository, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report, told=told
+            repository, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report, announced=announced
         )
         if found.index is None or not named:
             await layers

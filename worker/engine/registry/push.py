@@ -23,11 +23,11 @@ from worker.engine.files.compression import compress, format_of
 from worker.engine.images import manifest
 from worker.engine.images import reference as references
 from worker.engine.images.attestations import Attached
-from worker.engine.images.attestationstore import Behind
+from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_such_image
-from worker.engine.images.originalindex import Came, entry_again, index_again, told_again
+from worker.engine.images.originalindex import OriginalManifest, attestations_again, entry_again, index_again
 from worker.engine.images.platformmatch import image_for
 from worker.engine.images.platforms import for_host, parse_platform
 from worker.engine.images.progress import Message, Report, state, step
@@ -36,7 +36,7 @@ from worker.engine.images.store import ImageStore
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.endpoints import endpoints
-from worker.engine.registry.interfaces import Blobs, Shelf
+from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import RegistryError
 
 T = TypeVar("T")
@@ -72,9 +72,15 @@ class Pusher:
         self._artifact = artifact
 
     async def push(
-        self, reference: Reference, auth: AuthConfig | None, report: Report, *, told: bool = False, platform: str = ""
+        self,
+        reference: Reference,
+        auth: AuthConfig | None,
+        report: Report,
+        *,
+        announced: bool = False,
+        platform: str = "",
     ) -> str:
-        """Push a tag; returns the digest of its manifest. `told`: the client has heard the repository's name.
+        """Push a tag; returns the digest of its manifest. `announced`: the client has heard the repository's name.
         `platform`: push only this one.
 
         Raises: NotFound (no such tag here, or no access there), Upstream. Nothing new stays on this host.
@@ -91,25 +97,25 @@ class Pusher:
         behind = await self._store.statements.behind(record)
         if platform:
             image = image_for(self._store.index, reference.familiar(), platform)
-            record, behind = ReferenceRecord(image=image), Behind({platform: image}, origin=behind.origin)
+            record, behind = ReferenceRecord(image=image), TagTarget({platform: image}, origin=behind.origin)
         whole = behind.is_index and not platform
-        return (await self._push(reference, record, behind, auth, report, told=told, whole=whole)).digest
+        return (await self._push(reference, record, behind, auth, report, announced=announced, whole=whole)).digest
 
     async def push_index(self, reference: Reference, auth: AuthConfig | None, report: Report) -> Descriptor:
         """Push a tag as an index of its platforms, with their attestations; returns the index. Raises the errors of
         `push`."""
         record = self._store.index.reference(str(reference))
         behind = await self._store.statements.behind(record)
-        return await self._push(reference, record, behind, auth, report, told=False, whole=True)
+        return await self._push(reference, record, behind, auth, report, announced=False, whole=True)
 
     async def push_by_digest(
-        self, repository: Reference, behind: Behind, auth: AuthConfig | None, report: Report
+        self, repository: Reference, behind: TagTarget, auth: AuthConfig | None, report: Report
     ) -> Descriptor:
         """Push images without a tag; returns their index or manifest, whose digest is their name here from then on.
         Raises the errors of `push`."""
-        made = await self._push(repository, None, behind, auth, report, told=False, whole=behind.is_index)
+        made = await self._push(repository, None, behind, auth, report, announced=False, whole=behind.is_index)
         image, platforms = for_host(behind.images), behind.images if len(behind.images) > 1 else {}
-        await self._store.name(repository.with_digest(made.digest), image, platforms, behind.told)
+        await self._store.name(repository.with_digest(made.digest), image, platforms, behind.attestations)
         self._store.publish_transfer("push", repository, image)
         return made
 
@@ -117,11 +123,11 @@ class Pusher:
         self,
         reference: Reference,
         record: ReferenceRecord | None,
-        behind: Behind,
+        behind: TagTarget,
         auth: AuthConfig | None,
         report: Report,
         *,
-        told: bool,
+        announced: bool,
         whole: bool,
     ) -> Descriptor:
         """Push what is behind a name: as an index (`whole`), or the manifest of its only image. `record`: the name's;
@@ -131,12 +137,12 @@ class Pusher:
             await repository.check()
             if whole:
                 written, media_type = await self._index(
-                    repository, pins, behind, [reference], reference, report, told=told
+                    repository, pins, behind, [reference], reference, report, announced=announced
                 )
             else:
                 (image,) = behind.images.values()
                 written, media_type = await self._parts(
-                    repository, pins, image, behind.came(image), reference, report, told=told
+                    repository, pins, image, behind.came(image), reference, report, announced=announced
                 )
             if record is not None:
                 digest = await self._publish(repository, reference, record, written, media_type, report)
@@ -148,42 +154,42 @@ class Pusher:
         return await self.to_registry(reference, auth, send)
 
     async def write_images(
-        self, shelf: Shelf, behind: Behind, references: Sequence[Reference], report: Report
+        self, content_store: ContentStore, behind: TagTarget, references: Sequence[Reference], report: Report
     ) -> Descriptor:
         """Write images outside of registries, as an OCI layout has them; returns their index or manifest."""
         async with self._store.ingest() as pins:
             if behind.is_index:
-                raw, kind = await self._index(shelf, pins, behind, references, None, report, told=True)
+                raw, kind = await self._index(content_store, pins, behind, references, None, report, announced=True)
             else:
                 (image,) = behind.images.values()
-                raw, kind = await self._parts(shelf, pins, image, None, None, report, told=True, oci=True)
-            return Descriptor(mediaType=kind, digest=await shelf.put_manifest("", raw, kind), size=len(raw))
+                raw, kind = await self._parts(content_store, pins, image, None, None, report, announced=True, oci=True)
+            return Descriptor(mediaType=kind, digest=await content_store.put_manifest("", raw, kind), size=len(raw))
 
     async def _index(
         self,
-        repository: Shelf,
+        repository: ContentStore,
         pins: Ingestion,
-        behind: Behind,
+        behind: TagTarget,
         references: Sequence[Reference],
         reference: Reference | None,
         report: Report,
         *,
-        told: bool,
+        announced: bool,
     ) -> tuple[bytes, str]:
         """Push all that an index names; returns the index, which is yet to be sent, and its media type. `references`:
         names of the images. `reference`: the index's, in a registry."""
         manifests: list[Mapping[str, Any]] = []
         attached: list[Mapping[str, Any]] = []
         for number, (name, image) in enumerate(behind.images.items()):
-            heard, came, platform = told or number > 0, behind.came(image), parse_platform(name)
-            raw, kind = await self._parts(repository, pins, image, came, reference, report, told=heard, oci=True)
+            heard, came, platform = announced or number > 0, behind.came(image), parse_platform(name)
+            raw, kind = await self._parts(repository, pins, image, came, reference, report, announced=heard, oci=True)
             digest = await repository.put_manifest(f"sha256:{hashlib.sha256(raw).hexdigest()}", raw, kind)
             manifests.append(entry_again(came, digest, len(raw), platform))
-            for more in told_again(came, digest, references, platform, behind.told.get(image, ())):
+            for more in attestations_again(came, digest, references, platform, behind.attestations.get(image, ())):
                 attached.append(await self._attach(repository, more))
         return index_again(behind.origin, [*manifests, *attached])
 
-    async def _attach(self, repository: Shelf, more: Attached) -> Mapping[str, Any]:
+    async def _attach(self, repository: ContentStore, more: Attached) -> Mapping[str, Any]:
         """Push the manifest of an image's statements; returns its entry in the index."""
         for digest, raw in more.blobs.items():
             if not await repository.has_blob(digest):
@@ -193,7 +199,7 @@ class Pusher:
 
     async def write_layers(
         self,
-        blobs: Blobs,
+        blobs: BlobStore,
         pins: Ingestion,
         images: Sequence[str],
         report: Report,
@@ -241,14 +247,14 @@ class Pusher:
 
     async def _parts(
         self,
-        repository: Shelf,
+        repository: ContentStore,
         pins: Ingestion,
         image: str,
-        came: Came | None,
+        came: OriginalManifest | None,
         reference: Reference | None,
         report: Report,
         *,
-        told: bool,
+        announced: bool,
         oci: bool = False,
     ) -> tuple[bytes, str]:
         """Push all that an image consists of; returns its manifest, which is yet to be sent, and the media type.
@@ -258,7 +264,7 @@ class Pusher:
         layers = index.layers_of(image)
         for key in (image, *(layer.chain for layer in layers), *(layer.blob for layer in layers)):
             pins.pin(key)
-        if not told and reference is not None:
+        if not announced and reference is not None:
             report(refers_to(reference))
         blobs = await self._layers(repository, pins, layers, reference, report)
         if not await repository.has_blob(image):
@@ -269,7 +275,7 @@ class Pusher:
 
     async def _layers(
         self,
-        shelf: Blobs,
+        content_store: BlobStore,
         pins: Ingestion,
         layers: Sequence[LayerRecord],
         reference: Reference | None,
@@ -286,7 +292,7 @@ class Pusher:
                     group.create_task(
                         self._layer(
                             slots,
-                            shelf,
+                            content_store,
                             pins,
                             layer,
                             _elsewhere(index, layer, reference) if reference is not None else "",
@@ -320,7 +326,7 @@ class Pusher:
     async def _layer(
         self,
         slots: asyncio.Semaphore,
-        shelf: Blobs,
+        content_store: BlobStore,
         pins: Ingestion,
         layer: LayerRecord,
         elsewhere: str,
@@ -331,11 +337,11 @@ class Pusher:
             report(state("Waiting", key))
         async with slots:
             blob = await self._compressed(pins, layer)
-            if await shelf.has_blob(blob.digest):
+            if await content_store.has_blob(blob.digest):
                 report(state("Layer already exists", key))
                 return blob
             content = partial(self._read, blob, key, report)
-            if await shelf.upload(blob.digest, blob.size, content, elsewhere):
+            if await content_store.upload(blob.digest, blob.size, content, elsewhere):
                 report(state("Pushed", key))
             else:
                 report(state(f"Mounted from {elsewhere}", key))

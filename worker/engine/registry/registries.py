@@ -8,9 +8,9 @@ from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
 from api.types.distribution import Distribution
 from api.types.image import SearchResult
-from base.histogram import LONG_S, Durations
+from base.histogram import LONG_S, DurationHistogram
 from worker.engine.images import reference as image_reference
-from worker.engine.images.attestationstore import Behind
+from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import ImageConfig
 from worker.engine.images.platforms import Platform, wanted_platform
@@ -19,7 +19,7 @@ from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.distribution import distribution
-from worker.engine.registry.interfaces import Shelf
+from worker.engine.registry.interfaces import ContentStore
 from worker.engine.registry.login import log_in
 from worker.engine.registry.pull import Puller
 from worker.engine.registry.push import Pusher, refers_to
@@ -30,7 +30,7 @@ class Registries:
     """All registries, with the images of this host. Failed and cancelled operations leave nothing behind."""
 
     def __init__(self, store: ImageStore, config: RegistryConfig) -> None:
-        self.pulls = Durations(LONG_S)
+        self.pulls = DurationHistogram(LONG_S)
         self.store = store
         self.config = config
         self.puller = Puller(store, config)
@@ -67,9 +67,9 @@ class Registries:
         """See `Puller.look`."""
         return await self.puller.look(image_reference.parse(reference).tagged(), auth, platform)
 
-    async def read_image(self, shelf: Shelf, digest: str, platform: Platform, report: Report) -> str:
+    async def read_image(self, content_store: ContentStore, digest: str, platform: Platform, report: Report) -> str:
         """An image outside of registries; see `Puller.read_image`."""
-        return await self.puller.read_image(shelf, digest, platform, report)
+        return await self.puller.read_image(content_store, digest, platform, report)
 
     async def pull_tags(self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = "") -> None:
         """ "Create an image" by pulling. Without a tag or digest anywhere, all tags of the repository are pulled."""
@@ -96,41 +96,45 @@ class Registries:
         auth: AuthConfig | None,
         report: Report,
         *,
-        told: bool = False,
+        announced: bool = False,
         platform: str = "",
     ) -> None:
         """ "Push an image on the registry": one tag, or without a tag all tags of the repository.
 
-        `told`: report the destination before the look for an image to send. `platform`: push only this one.
+        `announced`: report the destination before the look for an image to send. `platform`: push only this one.
 
         Raises: InvalidArgument, NotFound, Upstream.
         """
         reference = image_reference.parse(name)
         if reference.digest:
             raise InvalidArgument("cannot push a digest reference")
-        if told:
+        if announced:
             report(refers_to(reference))
         if tag or reference.tag:
-            await self.pusher.push(image_reference.combine(name, tag), auth, report, told=told, platform=platform)
+            await self.pusher.push(
+                image_reference.combine(name, tag), auth, report, announced=announced, platform=platform
+            )
             return
         tags = self.store.index.tags_of(reference)
         if not tags:
             raise NotFound(f"An image does not exist locally with the tag: {reference.familiar_name}")
         for number, one in enumerate(tags):
-            await self.pusher.push(one, auth, report, told=told or number > 0, platform=platform)
+            await self.pusher.push(one, auth, report, announced=announced or number > 0, platform=platform)
 
     async def push_index(self, name: str, auth: AuthConfig | None, report: Report) -> Descriptor:
         """Push a name as an index; see `Pusher.push_index`."""
         return await self.pusher.push_index(image_reference.parse(name).tagged(), auth, report)
 
-    async def write_images(self, shelf: Shelf, behind: Behind, references: Sequence[str], report: Report) -> Descriptor:
+    async def write_images(
+        self, content_store: ContentStore, behind: TagTarget, references: Sequence[str], report: Report
+    ) -> Descriptor:
         """See `Pusher.write_images`."""
         return await self.pusher.write_images(
-            shelf, behind, [image_reference.parse(each) for each in references], report
+            content_store, behind, [image_reference.parse(each) for each in references], report
         )
 
     async def push_by_digest(
-        self, repository: str, behind: Behind, auth: AuthConfig | None, report: Report
+        self, repository: str, behind: TagTarget, auth: AuthConfig | None, report: Report
     ) -> Descriptor:
         """See `Pusher.push_by_digest`."""
         return await self.pusher.push_by_digest(image_reference.parse(repository), behind, auth, report)

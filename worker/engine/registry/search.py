@@ -32,7 +32,7 @@ class _Found(msgspec.Struct, kw_only=True):
     star_count: int = 0
 
 
-class _Answer(msgspec.Struct, kw_only=True):
+class _Response(msgspec.Struct, kw_only=True):
     results: list[_Found] = []
 
 
@@ -47,10 +47,10 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> tuple[int, bool | Non
         if not value.isdecimal():
             raise invalid("stars", value)
         stars = max(stars, int(value))
-    return stars, _truth(filters, "is-automated"), _truth(filters, "is-official")
+    return stars, _parse_bool(filters, "is-automated"), _parse_bool(filters, "is-official")
 
 
-def _truth(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
+def _parse_bool(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
     found: bool | None = None
     for value in filters.get(name, ()):
         if value.lower() not in ("true", "false", "1", "0"):
@@ -98,10 +98,10 @@ async def search(
 
 async def _ask(domain: str, term: str, limit: int, auth: AuthConfig | None, config: RegistryConfig) -> Sequence[_Found]:
     refused: ShoalError = Upstream(f"no registry at {domain}")
-    places = [Endpoint(_INDEX, certificates=config.certificates / DEFAULT_DOMAIN)]
+    candidates = [Endpoint(_INDEX, certificates=config.certificates / DEFAULT_DOMAIN)]
     if domain != DEFAULT_DOMAIN:
-        places = await endpoints(Reference(domain, ""), config)
-    for endpoint in places:
+        candidates = await endpoints(Reference(domain, ""), config)
+    for endpoint in candidates:
         try:
             async with Repository(endpoint, "", auth, config) as session:
                 try:
@@ -120,7 +120,7 @@ async def _index(session: Repository, term: str, limit: int) -> Sequence[_Found]
     async with session.request("GET", url) as response:
         raw = await small_body(response, limits.MANIFEST_MAX, "search result")
     try:
-        return decode_json(raw, _Answer).results
+        return decode_json(raw, _Response).results
     except msgspec.DecodeError as error:
         raise Upstream(f"{url}: the index gave no list of results: {error}") from error
 

@@ -15,7 +15,7 @@ from worker.engine.images.manifest import OCI_MANIFEST, Descriptor
 from worker.engine.images.progress import Report
 from worker.engine.images.reference import Reference
 from worker.engine.registry.client import Repository
-from worker.engine.registry.interfaces import Blobs, Shelf
+from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.push import single_chunk
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.gha import service_of
@@ -44,11 +44,11 @@ class CacheExporter:
         await self._registries.pusher.to_registry(reference, auth, send)
 
     async def to_backend(
-        self, shelf: Shelf, images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
+        self, content_store: ContentStore, images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
     ) -> Descriptor:
         """Returns the cache's manifest."""
         async with self._store.ingest() as pins:
-            return await self._write(shelf, pins, images, report, steps)
+            return await self._write(content_store, pins, images, report, steps)
 
     async def to_github_actions(
         self, settings: Mapping[str, str], images: Sequence[str], report: Report, steps: Sequence[MadeStep] = ()
@@ -61,26 +61,31 @@ class CacheExporter:
 
     async def _write(
         self,
-        shelf: Shelf,
+        content_store: ContentStore,
         pins: Ingestion,
         images: Sequence[str],
         report: Report,
         steps: Sequence[MadeStep],
         reference: Reference | None = None,
     ) -> Descriptor:
-        layers, documents = await self._write_layers(shelf, pins, images, report, reference)
+        layers, documents = await self._write_layers(content_store, pins, images, report, reference)
         raw, described = artifact(layers, documents, steps)
         digest = f"sha256:{hashlib.sha256(raw).hexdigest()}"
-        if not await shelf.has_blob(digest):
-            await shelf.upload(digest, len(raw), lambda: single_chunk(raw))
+        if not await content_store.has_blob(digest):
+            await content_store.upload(digest, len(raw), lambda: single_chunk(raw))
         config = {"mediaType": CACHE_CONFIG, "digest": digest, "size": len(raw)}
         document = {"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": described}
         written = msgspec.json.encode(document)
-        digest = await shelf.put_manifest(reference.tag if reference is not None else "", written, OCI_MANIFEST)
+        digest = await content_store.put_manifest(reference.tag if reference is not None else "", written, OCI_MANIFEST)
         return Descriptor(mediaType=OCI_MANIFEST, digest=digest, size=len(written))
 
     async def _write_layers(
-        self, blobs: Blobs, pins: Ingestion, images: Sequence[str], report: Report, reference: Reference | None = None
+        self,
+        blobs: BlobStore,
+        pins: Ingestion,
+        images: Sequence[str],
+        report: Report,
+        reference: Reference | None = None,
     ) -> tuple[dict[str, Descriptor], list[tuple[bytes, Sequence[str]]]]:
         """As `Pusher.write_layers`; each layer is annotated with its diff ID."""
         layers, documents = await self._registries.pusher.write_layers(blobs, pins, images, report, reference)

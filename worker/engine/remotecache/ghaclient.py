@@ -37,7 +37,7 @@ _AZURE: Final = {"x-ms-version": "2021-12-02"}
 _AT_ONCE_BYTES_MAX: Final = 256 << 20
 """Larger entries are uploaded in blocks."""
 _BLOCK_BYTES: Final = 16 << 20
-_ANSWER_BYTES_MAX: Final = 64 << 10
+_RESPONSE_BYTES_MAX: Final = 64 << 10
 _EXISTS: Final = 409
 _OTHERS_S, _OTHERS_TRIES = 2.0, 8
 """How often and how long another build's unfinished index is waited for."""
@@ -59,16 +59,16 @@ class _Entry(msgspec.Struct):
 
 
 class ActionsCache:
-    """Satisfies `caching.Blobs`, for the length of a block (`open_cache`)."""
+    """Satisfies `caching.BlobStore`, for the length of a block (`open_cache`)."""
 
     def __init__(self, service: ActionsService, config: RegistryConfig, session: aiohttp.ClientSession) -> None:
         self._service = service
         self._config = config
         self._session = session
-        self._answered = False
+        self._responded = False
 
     async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
-        return await patiently(work, self._config, lambda: self._answered)
+        return await patiently(work, self._config, lambda: self._responded)
 
     # --- reading ---
 
@@ -101,8 +101,8 @@ class ActionsCache:
 
     async def _find(self, key: str, prefix: str = "") -> _Entry | None:
         """The entry with this key, or else the newest one whose key begins with `prefix`."""
-        asked = {"key": key, "restore_keys": [prefix] if prefix else [], "version": VERSION}
-        entry = await self._ask("GetCacheEntryDownloadURL", asked, _Entry)
+        request = {"key": key, "restore_keys": [prefix] if prefix else [], "version": VERSION}
+        entry = await self._ask("GetCacheEntryDownloadURL", request, _Entry)
         fits = entry.key == key or (prefix and entry.key.startswith(prefix))
         return entry if entry.ok and fits else None
 
@@ -142,13 +142,13 @@ class ActionsCache:
         raise Upstream("the cache service lets nobody write a new index")
 
     async def _save(self, key: str, size: int, content: Content) -> None:
-        asked = {"key": key, "version": VERSION}
-        reserved = await self._ask("CreateCacheEntry", asked, _Reserved)
+        request = {"key": key, "version": VERSION}
+        reserved = await self._ask("CreateCacheEntry", request, _Reserved)
         if not reserved.ok:
             raise Upstream("the cache service takes no new entry")
         address = address_of(reserved.address)
         await self._put(address, size, content)
-        finished = await self._ask("FinalizeCacheEntryUpload", {**asked, "size_bytes": size}, _Finished)
+        finished = await self._ask("FinalizeCacheEntryUpload", {**request, "size_bytes": size}, _Finished)
         if not finished.ok:
             raise Upstream("the cache service did not take an entry that was sent")
 
@@ -176,7 +176,7 @@ class ActionsCache:
 
         async def ask() -> bytes:
             async with self._request("POST", address, headers, msgspec.json.encode(message)) as response:
-                return await small_body(response, _ANSWER_BYTES_MAX, "answer of the cache service")
+                return await small_body(response, _RESPONSE_BYTES_MAX, "answer of the cache service")
 
         try:
             return decode_json(await self.retried(ask), kind)
@@ -199,7 +199,7 @@ class ActionsCache:
             async with self._session.request(
                 method, address, headers=headers, data=body, ssl=system_context(), allow_redirects=False
             ) as response:
-                self._answered = True
+                self._responded = True
                 if response.status >= 300:
                     refused = await error_of(response)
                     raise RegistryError(response.status, "", f"{where}: status {response.status}", refused.wait_s)
@@ -214,7 +214,7 @@ class ActionsCache:
 async def open_cache(service: ActionsService, config: RegistryConfig) -> AsyncIterator[ActionsCache]:
     """The client for the length of a block."""
     async with aiohttp.ClientSession(
-        timeout=silence(config.answer_s),
+        timeout=silence(config.response_s),
         auto_decompress=False,
         headers={"Accept-Encoding": "identity", "User-Agent": "shoal"},
         request_class=ProxiedRequest,

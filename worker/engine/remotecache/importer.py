@@ -13,7 +13,7 @@ from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Manifest, parse_manifest
 from worker.engine.images.progress import Report, silent
 from worker.engine.registry.client import Repository
-from worker.engine.registry.interfaces import Blobs, Shelf
+from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.pull import resolved_image
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.gha import service_of
@@ -51,15 +51,17 @@ class CacheImporter:
         with self._registries.pulls.timed():
             return await self._puller.at_any_endpoint(reference, auth, read)
 
-    async def from_backend(self, shelf: Shelf, reference: str, report: Report = silent) -> BuildCache | None:
+    async def from_backend(
+        self, content_store: ContentStore, reference: str, report: Report = silent
+    ) -> BuildCache | None:
         """`reference` is the manifest's tag or digest. None if the manifest is no build cache."""
-        raw, media_type, digest = await shelf.manifest(reference)
+        raw, media_type, digest = await content_store.manifest(reference)
         manifest = parse_manifest(raw, media_type)
         descriptor = config_of(manifest)
         if descriptor is None:
             return None
-        config = read_config(await shelf.small_blob(descriptor.digest, limits.CONFIG_MAX))
-        return await self._import(shelf, manifest, config, digest, report)
+        config = read_config(await content_store.small_blob(descriptor.digest, limits.CONFIG_MAX))
+        return await self._import(content_store, manifest, config, digest, report)
 
     async def from_github_actions(self, settings: Mapping[str, str], stack: AsyncExitStack) -> list[BuildCache]:
         """The caches of all branches that a workflow run may read. For `settings` see `gha.service_of`, for `stack`
@@ -81,7 +83,7 @@ class CacheImporter:
         await self._puller.fetcher.fetch(steps.blobs, ingestion, blobs, diff_ids, silent)
 
     async def _import(
-        self, blobs: Blobs, manifest: Manifest, config: CacheConfig, digest: str, report: Report
+        self, blobs: BlobStore, manifest: Manifest, config: CacheConfig, digest: str, report: Report
     ) -> BuildCache:
         images = [resolved_image(own, image, digest) for image, own in images_of(manifest, config)]
         for image in images:

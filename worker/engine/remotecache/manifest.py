@@ -19,7 +19,7 @@ from worker.engine.images import reference as references
 from worker.engine.images.manifest import OCI_CONFIG, Descriptor, Manifest
 from worker.engine.images.model import RootFS
 from worker.engine.registry.decoding import decode_json
-from worker.engine.registry.interfaces import Blobs
+from worker.engine.registry.interfaces import BlobStore
 from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, written
 
 T = TypeVar("T")
@@ -69,7 +69,7 @@ class MadeStep(msgspec.Struct, frozen=True):
     created: str
 
 
-class Noted(msgspec.Struct):
+class InlineCache(msgspec.Struct):
     """The steps of a build, for the caches that the client wants."""
 
     every: bool = False
@@ -156,7 +156,7 @@ class KnownSteps:
         self,
         records: Sequence[Record],
         layers: Sequence[KnownLayer],
-        blobs: Blobs | None = None,
+        blobs: BlobStore | None = None,
     ) -> None:
         """`blobs`: where the layers are; None for this host. Raises InvalidArgument."""
         self._records = Records(records)
@@ -208,8 +208,10 @@ def manifest_of(config: CacheConfig) -> Manifest:
         if about is None or not about.diff_id or about.size < 0:
             raise InvalidArgument("invalid build cache: a layer is not described")
         references.check_digest(layer.blob)
-        told = {DIFF_ID: about.diff_id}
-        found.append(Descriptor(mediaType=about.media_type, digest=layer.blob, size=about.size, annotations=told))
+        annotations = {DIFF_ID: about.diff_id}
+        found.append(
+            Descriptor(mediaType=about.media_type, digest=layer.blob, size=about.size, annotations=annotations)
+        )
     return Manifest(layers=found)
 
 
@@ -220,7 +222,7 @@ def _decoded(raw: bytes, kind: type[T]) -> T:
         raise InvalidArgument(f"invalid build cache: {error}") from error
 
 
-def steps_of(found: Manifest, config: CacheConfig, blobs: Blobs) -> KnownSteps:
+def steps_of(found: Manifest, config: CacheConfig, blobs: BlobStore) -> KnownSteps:
     """The steps of a cache. Raises InvalidArgument."""
     described = {layer.digest: layer for layer in (*found.layers, *found.manifests)}
     if any(layer.blob not in described for layer in config.layers):

@@ -47,7 +47,7 @@ class Decision(NamedTuple):
 class _State(msgspec.Struct, frozen=True):
     """The calls with numbers from `first` to `last`, without `missing`, at a place of the program."""
 
-    place: int
+    position: int
     loaded: int | None
     """The offset of the last load."""
     first: int
@@ -74,7 +74,7 @@ def quickened(program: bytes, machine: str) -> bytes:
     total = len(head) + len(own)
     if not trees or total > INSTRUCTIONS_MAX:
         return program
-    placed = [_to_program(each, len(head) - place - 1) for place, each in enumerate(head)]
+    placed = [_to_program(each, len(head) - position - 1) for position, each in enumerate(head)]
     return written([*placed, *own])
 
 
@@ -88,7 +88,7 @@ def decisions(program: Sequence[Instruction], architecture: int) -> list[Decisio
         if not open_:
             break
         state = open_.pop()
-        found = _step(program[state.place], state, architecture) if state.place < len(program) else None
+        found = _step(program[state.position], state, architecture) if state.position < len(program) else None
         if isinstance(found, list):
             open_ += [each for each in found if each.first <= each.last and not _is_empty(each)]
         elif state.first == state.last:
@@ -132,16 +132,16 @@ def _step(at: Instruction, state: _State, architecture: int) -> list[_State] | i
     if at.code == _EQUAL:
         if not state.first <= at.value <= state.last or at.value in state.missing:
             return [_moved(state, at.no)]
-        rest = _State(state.place + 1 + at.no, _NUMBER, state.first, state.last, state.missing | {at.value})
-        return [_State(state.place + 1 + at.yes, _NUMBER, at.value, at.value, frozenset()), rest]
+        rest = _State(state.position + 1 + at.no, _NUMBER, state.first, state.last, state.missing | {at.value})
+        return [_State(state.position + 1 + at.yes, _NUMBER, at.value, at.value, frozenset()), rest]
     border = at.value + (at.code == _ABOVE)
-    low = _State(state.place + 1 + at.no, _NUMBER, state.first, min(state.last, border - 1), state.missing)
-    return [low, _State(state.place + 1 + at.yes, _NUMBER, max(state.first, border), state.last, state.missing)]
+    low = _State(state.position + 1 + at.no, _NUMBER, state.first, min(state.last, border - 1), state.missing)
+    return [low, _State(state.position + 1 + at.yes, _NUMBER, max(state.first, border), state.last, state.missing)]
 
 
 def _moved(state: _State, over: int, loaded: int | None = None) -> _State:
     kept = state.loaded if loaded is None else loaded
-    return _State(state.place + 1 + over, kept, state.first, state.last, state.missing)
+    return _State(state.position + 1 + over, kept, state.first, state.last, state.missing)
 
 
 def _load(offset: int) -> Instruction:

@@ -23,7 +23,7 @@ AGAIN_S = 0.004
 """No grace period is shorter."""
 
 
-class GracePeriod:
+class CgroupWarmup:
     """`run` may be called at any time and as often as needed."""
 
     def __init__(self, root: Path = ROOT, membership: Path = Path("/proc/self/cgroup")) -> None:

@@ -38,8 +38,8 @@ def copy(program: str) -> str:
 def _find(program: str) -> str:
     if "/" in program:
         return program
-    places = [os.path.join(place, program) for place in os.get_exec_path()]
-    return next((path for path in places if os.access(path, os.X_OK)), program)
+    paths = [os.path.join(location, program) for location in os.get_exec_path()]
+    return next((path for path in paths if os.access(path, os.X_OK)), program)
 
 
 def _memory_file(name: str) -> int:

@@ -181,7 +181,7 @@ class Monitor:
 
     def _created(self, status: int) -> None:
         if status != 0:
-            self._fail(self._complaint(status))
+            self._fail(self._error_text(status))
             return
         self._pid = int(smallfiles.read(self._path("pid")))
         self._oom = Oom(self._pid)
@@ -204,7 +204,7 @@ class Monitor:
             return
 
         def started(status: int) -> None:
-            message = "" if status == 0 else self._complaint(status)
+            message = "" if status == 0 else self._error_text(status)
             self._peers.send(connection, frames.STARTED, message.encode())
 
         try:
@@ -213,7 +213,7 @@ class Monitor:
             message = f"{self._plan['start'][0]}: {error.strerror}"
             self._peers.send(connection, frames.STARTED, message.encode())
 
-    def _complaint(self, status: int) -> str:
+    def _error_text(self, status: int) -> str:
         """The runtime's reason for a failure: the last message of its own log."""
         try:
             message = last_message(smallfiles.read(self._path("log")))
@@ -254,7 +254,7 @@ class Monitor:
         if self._exit is not None:
             self._peers.send(connection, frames.ENDED)
         elif self._pid or role == frames.ATTACH:
-            log = self._log.place() if self._log is not None and role == frames.ATTACH else None
+            log = self._log.position() if self._log is not None and role == frames.ATTACH else None
             self._peers.send(connection, frames.READY, self._ready(log))
         if self._waiting and role == frames.ATTACH:
             self._waiting = False
@@ -320,15 +320,15 @@ class Monitor:
         else:
             cleaned.append(0)
         until = time.monotonic() + LEAVE_SECONDS
-        told = False
+        reported = False
         while time.monotonic() < until:
-            if cleaned and not told:
+            if cleaned and not reported:
                 # From here on the monitor no longer touches the directory: the daemon may remove it.
                 os.unlink(self._path("sock"))
-                told = True
+                reported = True
             for connection in self._peers:
-                if not connection.lag and (told or connection.role == frames.ATTACH):
+                if not connection.lag and (reported or connection.role == frames.ATTACH):
                     self._peers.hang_up(connection)
-            if told and not self._peers:
+            if reported and not self._peers:
                 return
             self._turn()

@@ -17,7 +17,7 @@ import threading
 _NEWNS = 0x20000
 _BIND, _REMOUNT, _RDONLY, _REC, _PRIVATE = 4096, 32, 1, 16384, 1 << 18
 _DETACH = 2
-_PLACE = b"/sys"
+_PATH = b"/sys"
 """Every host has this directory. The namespace sees another one there."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -41,8 +41,8 @@ def _open_guarded(found: list[int]) -> None:
         _call("unshare", _NEWNS)
         namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)  # stays open: so the mount stays
         _mount(b"none", b"/", _REC | _PRIVATE)
-        _mount(b"tmpfs", _PLACE, 0, b"tmpfs")
-        os.chdir(_PLACE)
+        _mount(b"tmpfs", _PATH, 0, b"tmpfs")
+        os.chdir(_PATH)
         os.mkdir("dev")
         os.close(os.open("dev/null", os.O_CREAT | os.O_CLOEXEC))
         _mount(b"/dev/null", b"dev/null", _BIND)

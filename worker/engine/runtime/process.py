@@ -344,11 +344,11 @@ async def _dial(path: Path) -> socket.socket:
         raise
 
 
-def _log_end(told: dict[str, Any] | None) -> LogEnd | None:
-    if told is None:
+def _log_end(reported: dict[str, Any] | None) -> LogEnd | None:
+    if reported is None:
         return None
-    rests = {int(stream): base64.b64decode(rest) for stream, rest in told["rests"].items()}
-    return LogEnd(told["inode"], told["size"], rests)
+    rests = {int(stream): base64.b64decode(rest) for stream, rest in reported["rests"].items()}
+    return LogEnd(reported["inode"], reported["size"], rests)
 
 
 def parse_exit(content: bytes) -> Exit:

@@ -27,7 +27,7 @@ from base.supervise import TaskOwner, alongside, to_its_end
 from worker.engine.interfaces import ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer
 from worker.engine.runtime.bpf_cache import BpfCache
-from worker.engine.runtime.cgroupwarmup import GracePeriod
+from worker.engine.runtime.cgroupwarmup import CgroupWarmup
 from worker.engine.runtime.crun import Crun
 from worker.engine.runtime.errors import failure
 from worker.engine.runtime.process import EndedProcess, MonitoredProcess, connect, read_exit
@@ -58,7 +58,7 @@ class MonitorRuntime:
         self._clock = clock or SystemClock()
         self._zygote = ZygoteLink(binary)
         self._owner = TaskOwner("runtime")
-        self._grace = GracePeriod()
+        self._grace = CgroupWarmup()
         self._running: dict[str, MonitoredProcess] = {}
         self._exec_processes: dict[Path, MonitoredProcess] = {}
         self._bpf: BpfCache | None = None

@@ -385,11 +385,11 @@ def _present(values: Mapping[str, Any]) -> dict[str, Any]:
 
 def _namespaces(settings: ContainerSettings, host: Host) -> list[dict[str, str]]:
     result: list[dict[str, str]] = [{"type": "mount"}]
-    for kind, wish in (("pid", settings.pid_ns), ("ipc", settings.ipc_ns), ("uts", settings.uts_ns)):
-        if wish == "":
+    for kind, requested in (("pid", settings.pid_ns), ("ipc", settings.ipc_ns), ("uts", settings.uts_ns)):
+        if requested == "":
             result.append({"type": kind})
-        elif wish != "host":
-            result.append({"type": kind, "path": wish})
+        elif requested != "host":
+            result.append({"type": kind, "path": requested})
     if settings.new_netns:
         result.append({"type": "network"})
     elif settings.netns is not None:
@@ -552,12 +552,12 @@ def _clamp(value: int, ceiling: int) -> int:
 
 
 def _seccomp(settings: ContainerSettings) -> dict[str, Any] | None:
-    wish = settings.seccomp_profile
-    if not isinstance(wish, str):
-        return dict(wish)
-    if wish == "default":
+    requested = settings.seccomp_profile
+    if not isinstance(requested, str):
+        return dict(requested)
+    if requested == "default":
         guarded = settings.process.apparmor == apparmor.DEFAULT  # refuses AF_ALG in every way
         return None if settings.privileged else seccomp.profile(settings.process.capabilities, socketcall=guarded)
-    if wish == "unconfined":
+    if requested == "unconfined":
         return None
-    raise InvalidArgument(f"invalid seccomp profile: {wish!r}")
+    raise InvalidArgument(f"invalid seccomp profile: {requested!r}")

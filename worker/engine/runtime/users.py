@@ -35,7 +35,7 @@ class _Group(msgspec.Struct, frozen=True):
     members: Sequence[str]
 
 
-def resolve(wish: str, passwd: str, group: str, extra_groups: Sequence[str] = ()) -> Identity:
+def resolve(requested: str, passwd: str, group: str, extra_groups: Sequence[str] = ()) -> Identity:
     """Resolve `user`, `uid`, `user:group`, ...; "" is root. `extra_groups` are `HostConfig.GroupAdd`.
 
     A number needs no entry; a name does. Without a `:group` the user's entry gives the group, and the group file the
@@ -44,7 +44,7 @@ def resolve(wish: str, passwd: str, group: str, extra_groups: Sequence[str] = ()
     Raises:
         InvalidArgument: `unable to find user X: no matching entries in passwd file` and the like.
     """
-    user_part, colon, group_part = wish.partition(":")
+    user_part, colon, group_part = requested.partition(":")
     user_part = user_part or "0"
     account = _find_account(user_part, list(_accounts(passwd)))
     groups = list(_groups(group))
@@ -61,10 +61,10 @@ def resolve(wish: str, passwd: str, group: str, extra_groups: Sequence[str] = ()
     return Identity(User(account.uid, gid, unique), account.home or "/")
 
 
-def owner(wish: str, passwd: str, group: str) -> tuple[int, int]:
+def owner(requested: str, passwd: str, group: str) -> tuple[int, int]:
     """The uid and gid of files that are copied in for this user. Raises InvalidArgument with the words of dockerd's
     `cp`, which are not those of a start."""
-    user_part, _, group_part = wish.partition(":")
+    user_part, _, group_part = requested.partition(":")
     with _looking_up("user", user_part, "passwd"):
         account = _find_account(user_part or "0", list(_accounts(passwd)))
     with _looking_up("group", group_part, "group"):

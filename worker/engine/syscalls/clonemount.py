@@ -59,10 +59,10 @@ def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> Non
                 if readonly:
                     make_readonly(tree)
                 _check("setns", _libc.setns(target, CLONE_NEWNS))
-                place = os.fsencode(at or path)
+                location = os.fsencode(at or path)
                 if at:
-                    _libc.umount2(place, MNT_DETACH)
-                arguments = (tree, b"", _AT_FDCWD, place, _MOVE_MOUNT_F_EMPTY_PATH)
+                    _libc.umount2(location, MNT_DETACH)
+                arguments = (tree, b"", _AT_FDCWD, location, _MOVE_MOUNT_F_EMPTY_PATH)
                 _check(f"move_mount {at or path}", _libc.syscall(ctypes.c_long(_MOVE_MOUNT), *arguments))
             finally:
                 os.close(tree)

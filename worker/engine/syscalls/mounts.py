@@ -70,9 +70,9 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
         for path in top_first:
             _set(context, "lowerdir+", path)
         # the kernel takes backslashes out of these options
-        for option, place in (("upperdir", upper), ("workdir", work)):
-            if place is not None:
-                _set(context, option, os.fspath(place).replace("\\", "\\\\"))
+        for option, location in (("upperdir", upper), ("workdir", work)):
+            if location is not None:
+                _set(context, option, os.fspath(location).replace("\\", "\\\\"))
         for option in _WHOLE_UPPER:
             _set(context, option, "off")
         call(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
@@ -105,13 +105,13 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
         for path in (*top_first, *changes):
             opened.append(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC))
-        place = os.path.abspath(target)
+        location = os.path.abspath(target)
         os.chdir("/proc/self/fd")
         names = list(map(str, opened))
         layers, kept = names[: len(top_first)], zip(("upperdir", "workdir"), names[len(top_first) :], strict=False)
         whole = "".join(f",{option}=off" for option in _WHOLE_UPPER)
         options = f"lowerdir={':'.join(layers)}{''.join(f',{option}={name}' for option, name in kept)}{whole}"
-        mount("overlay", Path(place), "overlay", 0, options)
+        mount("overlay", Path(location), "overlay", 0, options)
     finally:
         for fd in opened:
             os.close(fd)
@@ -170,9 +170,17 @@ def make_private(target: Path, *, recursive: bool = False) -> None:
 
 def make_readonly(tree: int, *, below: bool = False) -> None:
     """`tree`: the descriptor of a mount that is attached nowhere yet. `below`: also all mounts below it."""
-    wish = MountAttr(attr_set=_MOUNT_ATTR_RDONLY)
+    attributes = MountAttr(attr_set=_MOUNT_ATTR_RDONLY)
     flags = _AT_EMPTY_PATH | (_AT_RECURSIVE if below else 0)
-    call("mount_setattr", _MOUNT_SETATTR, tree, b"", flags, ctypes.byref(wish), ctypes.c_size_t(ctypes.sizeof(wish)))
+    call(
+        "mount_setattr",
+        _MOUNT_SETATTR,
+        tree,
+        b"",
+        flags,
+        ctypes.byref(attributes),
+        ctypes.c_size_t(ctypes.sizeof(attributes)),
+    )
 
 
 def limits_of(path: Path) -> tuple[str, ...]:

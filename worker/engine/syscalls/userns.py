@@ -61,9 +61,9 @@ def _inside(command: Sequence[str]) -> Iterator[int]:
             with contextlib.suppress(BrokenPipeError):
                 process.stdin.write(b"\n")
                 process.stdin.flush()
-            answer = process.stdout.readline()
-            if answer != b"\n":  # a running `cat` returns its input
-                raise OSError(f"{command[0]}: {answer.decode(errors='replace').strip()}")
+            response = process.stdout.readline()
+            if response != b"\n":  # a running `cat` returns its input
+                raise OSError(f"{command[0]}: {response.decode(errors='replace').strip()}")
             yield process.pid
         finally:
             process.kill()
@@ -77,11 +77,13 @@ def show_mapped(source: Path, target: Path, namespace: Path) -> None:
         flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
         tree = mounts.call(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)
         try:
-            wish = mounts.MountAttr(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=descriptor)
-            size = ctypes.c_size_t(ctypes.sizeof(wish))
-            mounts.call(f"mount_setattr {source}", _MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH, ctypes.byref(wish), size)
-            place = os.fsencode(target)
-            mounts.call(f"move_mount {target}", _MOVE_MOUNT, tree, b"", _AT_FDCWD, place, _MOVE_MOUNT_F_EMPTY_PATH)
+            attributes = mounts.MountAttr(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=descriptor)
+            size = ctypes.c_size_t(ctypes.sizeof(attributes))
+            mounts.call(
+                f"mount_setattr {source}", _MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH, ctypes.byref(attributes), size
+            )
+            path = os.fsencode(target)
+            mounts.call(f"move_mount {target}", _MOVE_MOUNT, tree, b"", _AT_FDCWD, path, _MOVE_MOUNT_F_EMPTY_PATH)
         finally:
             os.close(tree)
     finally:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from api.wire.filters import matches_labels, matches_text, truth, unknown
+from api.wire.filters import boolean_filter, matches_labels, matches_text, unknown
 from worker.engine.volumes.model import VolumeRecord
 
 FILTERS = ("name", "dangling", "driver", "label")
@@ -15,7 +15,7 @@ def matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[VolumeRecord], bo
     for key in filters:
         if key not in FILTERS:
             raise unknown(key)
-    dangling = truth(filters, "dangling")
+    dangling = boolean_filter(filters, "dangling")
 
     def passes(record: VolumeRecord) -> bool:
         tests = (

@@ -24,7 +24,7 @@ class Capabilities(Api):
     scope: str = "local"
 
 
-class Answer(Api):
+class Response(Api):
     """The union of all answers of VolumeDriver.*."""
 
     err: str | None = ""
@@ -49,10 +49,10 @@ class VolumeDriver:
 
     async def mount(self, volume: str, holder: str) -> Path:
         """The volume's path for `holder`. Raises Internal for a relative path."""
-        answer = await self._call("Mount", {"Name": volume, "ID": holder}, ACT_S)
-        path = Path(answer.mountpoint or "")
+        response = await self._call("Mount", {"Name": volume, "ID": holder}, ACT_S)
+        path = Path(response.mountpoint or "")
         if not path.is_absolute():
-            raise Internal(f"VolumeDriver.Mount: the answer of plugin {self.name} has no path: {answer.mountpoint!r}")
+            raise Internal(f"VolumeDriver.Mount: the answer of plugin {self.name} has no path: {response.mountpoint!r}")
         return Path(self._plugin.on_host(str(path)))
 
     async def unmount(self, volume: str, holder: str) -> None:
@@ -91,8 +91,8 @@ class VolumeDriver:
             return "local"
         return "global" if found is not None and found.scope == "global" else "local"
 
-    async def _call(self, method: str, body: dict[str, Any], timeout_s: float) -> Answer:
-        answer = await self._plugin.post(f"VolumeDriver.{method}", body, timeout_s, Answer)
-        if answer.err:
-            raise Refused(f"VolumeDriver.{method}: {answer.err}")
-        return answer
+    async def _call(self, method: str, body: dict[str, Any], timeout_s: float) -> Response:
+        response = await self._plugin.post(f"VolumeDriver.{method}", body, timeout_s, Response)
+        if response.err:
+            raise Refused(f"VolumeDriver.{method}: {response.err}")
+        return response

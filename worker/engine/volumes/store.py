@@ -174,9 +174,9 @@ class VolumeStore:
         return plugin
 
     def _view(self, record: VolumeRecord, *, created: bool) -> VolumeView:
-        return VolumeView(record.name, record.driver, self._place(record), created)
+        return VolumeView(record.name, record.driver, self._mountpoint(record), created)
 
-    def _place(self, record: VolumeRecord) -> Path | None:
+    def _mountpoint(self, record: VolumeRecord) -> Path | None:
         if record.local:
             return self._local.data(record.name)
         return Path(record.mountpoint) if record.mountpoint else None
@@ -190,13 +190,13 @@ class VolumeStore:
             if holder not in users:
                 record = await self._start_use(record, holder, {*users, holder})
                 self._mounted.setdefault(name, set()).add(holder)
-                self._tell("mount", record, holder, how or {})
-            path = self._place(record)
+                self._emit("mount", record, holder, how or {})
+            path = self._mountpoint(record)
             if path is None:
                 raise Internal(f"volume {name}: plugin {record.driver} does not say where it is mounted")
             return path
 
-    def _tell(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
+    def _emit(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
         """An event, but for who only fills the volume."""
         if FILLING not in holder:
             attributes = {"container": _container(holder), "driver": record.driver} | dict(how)
@@ -263,7 +263,7 @@ class VolumeStore:
                     await self._unmount_local(name)
                 await self._save(replace(record, mounted=tuple(sorted(users))))
         if was_user:
-            self._tell("unmount", record, holder, {})
+            self._emit("unmount", record, holder, {})
 
     async def _unmount_by_plugin(self, record: VolumeRecord, holder: str) -> None:
         try:
@@ -355,7 +355,7 @@ class VolumeStore:
         return Volume(
             name=record.name,
             driver=record.driver,
-            mountpoint=str(self._place(record) or ""),
+            mountpoint=str(self._mountpoint(record) or ""),
             labels=record.all_labels or None,
             options=record.options or None,
             scope=record.scope,

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from daemon.commands.doctor.findings import Level
-from daemon.commands.doctor.firewall import Gate, gates, judge, ports_named
-from worker.engine.networks.firewall.foreignrules import PLACES, Chain, Place
+from daemon.commands.doctor.firewall import BaseChain, ingress_endpoints, judge, ports_named
+from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, Chain, ForeignChain
 
-THEIRS = Place("inet", "filter", "forward")
+THEIRS = ForeignChain("inet", "filter", "forward")
 
 
 def listing(*items: dict[str, Any]) -> str:
@@ -22,14 +22,16 @@ def chain(table: str, hook: str = "forward", **more: str) -> dict[str, Any]:
     return {"chain": {"family": "inet", "table": table, "name": hook, "type": "filter", "hook": hook} | more}
 
 
-def told(gate: Gate, *, running: bool = True) -> tuple[Level, str]:
+def told(gate: BaseChain, *, running: bool = True) -> tuple[Level, str]:
     (only,) = judge([gate], running=running, wanted=["2377/tcp", "4789/udp"])
     return only.level, only.what
 
 
 def test_gates_of_others_are_found() -> None:
     plain = {"chain": {"family": "inet", "table": "filter", "name": "helper"}}
-    found = gates(listing(chain("filter"), chain("shoal_1234"), chain("x", "output"), chain("y", type="nat"), plain))
+    found = ingress_endpoints(
+        listing(chain("filter"), chain("shoal_1234"), chain("x", "output"), chain("y", type="nat"), plain)
+    )
     assert found == [(THEIRS, "forward")]
 
 
@@ -43,21 +45,21 @@ def test_gates_of_others_are_found() -> None:
     ],
 )
 def test_who_refuses_all_that_is_forwarded_is_named(theirs: Chain, level: Level) -> None:
-    assert told(Gate(THEIRS, "forward", theirs))[0] is level
+    assert told(BaseChain(THEIRS, "forward", theirs))[0] is level
 
 
 def test_the_daemon_makes_its_way_through_those_it_knows() -> None:
     closed, called = Chain(True, ()), Chain(True, (("jump SHOAL-1", 1),))
-    assert told(Gate(PLACES[0], "forward", called))[0] is Level.OK
-    assert told(Gate(PLACES[0], "forward", closed), running=False)[0] is Level.OK
-    assert told(Gate(PLACES[0], "forward", closed))[0] is Level.FAULT
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", called))[0] is Level.OK
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed), running=False)[0] is Level.OK
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed))[0] is Level.FAULT
 
 
 def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
-    level, what = told(Gate(THEIRS, "input", Chain(True, ()), frozenset({22, 2377})))
+    level, what = told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 2377})))
     assert (level, "4789/udp" in what, "2377" in what) == (Level.WARNING, True, False)
-    assert told(Gate(THEIRS, "input", Chain(True, ()), None))[0] is Level.OK
-    assert told(Gate(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
+    assert told(BaseChain(THEIRS, "input", Chain(True, ()), None))[0] is Level.OK
+    assert told(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
 
 
 def test_ports_are_read_from_rules_and_sets() -> None:

@@ -36,7 +36,7 @@ def test_nothing_is_wrong_with_a_host_that_is_well() -> None:
 
 
 @pytest.mark.parametrize(
-    ("host", "level", "what", "cure"),
+    ("host", "level", "what", "hint"),
     [
         (replace(WELL, cgroups=Cgroups(0, frozenset(), swap_limit=False)), Level.FAULT, "none are mounted", "mount"),
         (
@@ -64,9 +64,9 @@ def test_nothing_is_wrong_with_a_host_that_is_well() -> None:
         (replace(WELL, ports=[Port(4789, "udp", "x (process 8)", needed=False)]), Level.WARNING, "4789/udp", "end x"),
     ],
 )
-def test_each_fault_is_told_with_its_cure(host: HostFacts, level: Level, what: str, cure: str) -> None:
+def test_each_fault_is_told_with_its_cure(host: HostFacts, level: Level, what: str, hint: str) -> None:
     (only,) = bad(host)
-    assert (only.level, what in only.what, cure in only.cure) == (level, True, True), only
+    assert (only.level, what in only.what, hint in only.hint) == (level, True, True), only
 
 
 def test_a_large_disk_may_be_nearly_full() -> None:

@@ -54,7 +54,7 @@ def test_one_that_tells_nothing_is_no_fault() -> None:
 @pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])
 def test_what_only_swarms_need_is_no_fault_without_one(in_swarm: bool, level: Level) -> None:
     (only,) = judge(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
-    assert (only.level, "VXLAN" in only.what, "CONFIG_VXLAN" in only.cure) == (level, True, True)
+    assert (only.level, "VXLAN" in only.what, "CONFIG_VXLAN" in only.hint) == (level, True, True)
 
 
 def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
@@ -65,7 +65,7 @@ def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
 def test_modules_that_went_with_an_upgrade_call_for_a_reboot() -> None:
     found = list(judge(kernel(dict.fromkeys(BUILT_IN, "m")), in_swarm=False, encrypted=False))
     assert len(found) == len(FEATURES)
-    assert all("reboot" in each.cure for each in found)
+    assert all("reboot" in each.hint for each in found)
 
 
 def test_a_kernel_without_seccomp_is_a_fault() -> None:

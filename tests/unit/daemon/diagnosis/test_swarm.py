@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from msgspec.structs import replace as changed
 
 from api.server.routers.debug import ClockCheck, MemberCheck, NodeCheck
-from api.types.overview import Trouble
+from api.types.overview import Problem
 from api.types.swarm_views import (
     DescriptionView,
     ManagerStatusView,
@@ -38,8 +38,8 @@ def node(name: str, state: str = "ready", reachability: str = "") -> NodeView:
     )
 
 
-def trouble(about: str, what: str) -> Trouble:
-    return Trouble(about=about, kind="node", id="n", name="n", what=what, why="because", cure="do this")
+def problem(about: str, what: str) -> Problem:
+    return Problem(about=about, kind="node", id="n", name="n", what=what, why="because", hint="do this")
 
 
 def managers(*took_s: float | None) -> list[Reached]:
@@ -51,7 +51,7 @@ WELL = SwarmFacts(
     reached=managers(0.001, 0.001, 0.002),
     check=CHECK,
     nodes=[node("m1"), node("m2"), node("m3")],
-    troubles=[],
+    problems=[],
     refused="",
 )
 
@@ -88,9 +88,9 @@ def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
             "does not answer the one",
         ),
         (replace(WELL, refused="no leader"), Level.FAULT, "nothing of the swarm can be changed: no leader"),
-        (replace(WELL, troubles=[trouble("nodes", "Node w1 is down")]), Level.FAULT, "Node w1 is down: because"),
-        (replace(WELL, troubles=None), Level.WARNING, "the running shoald can't judge them"),
-        (replace(WELL, troubles=[trouble("disk", "The disk is full")]), Level.WARNING, "The disk is full: because"),
+        (replace(WELL, problems=[problem("nodes", "Node w1 is down")]), Level.FAULT, "Node w1 is down: because"),
+        (replace(WELL, problems=None), Level.WARNING, "the running shoald can't judge them"),
+        (replace(WELL, problems=[problem("disk", "The disk is full")]), Level.WARNING, "The disk is full: because"),
         (replace(WELL, check=changed(CHECK, network_lag=3)), Level.WARNING, "3 entries behind"),
         (replace(WELL, check=changed(CHECK, clocks={"m2": -2500.0})), Level.WARNING, "m2 is 2.5 s behind"),
         (
@@ -115,18 +115,18 @@ def test_what_is_wrong_is_told(facts: SwarmFacts, level: Level, what: str) -> No
 def test_a_lost_majority_is_told_besides_those_that_are_lost() -> None:
     found = bad(replace(WELL, reached=managers(0.001, None, None)))
     assert [each.level for each in found] == [Level.FAULT] * 3
-    assert ("no majority" in found[-1].what, "2 of 3 are needed" in found[-1].cure) == (True, True)
+    assert ("no majority" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
 
 
 def test_managers_are_judged_by_trying_them_alone() -> None:
-    assert bad(replace(WELL, troubles=[trouble("managers", "Manager m2 can't be reached")])) == []
+    assert bad(replace(WELL, problems=[problem("managers", "Manager m2 can't be reached")])) == []
 
 
 def test_a_new_cluster_is_not_suggested_while_most_managers_answer() -> None:
     (found,) = bad(replace(WELL, refused="no leader"))
-    assert "force-new-cluster" not in found.cure
+    assert "force-new-cluster" not in found.hint
 
 
 def test_a_log_that_was_set_aside_is_reported_outside_a_swarm_too() -> None:
     (found,) = bad(replace(WELL, swarm=SwarmInfo(), logs_set_aside=["/data/raft.db.unused-1"]))
-    assert (found.level, found.cure.endswith("rm /data/raft.db.unused-1*")) == (Level.WARNING, True)
+    assert (found.level, found.hint.endswith("rm /data/raft.db.unused-1*")) == (Level.WARNING, True)

@@ -15,10 +15,10 @@ import pytest
 
 from api.errors import Conflict, NotFound
 from daemon.commands.dockerimport import apply
-from daemon.commands.dockerimport.apply import HALF_MADE, Carrier, alone, look
+from daemon.commands.dockerimport.apply import HALF_MADE, Importer, alone, look
 from daemon.commands.dockerimport.dataroot import DataRoot
 from daemon.commands.dockerimport.plan import planned
-from daemon.commands.dockerimport.report import Teller
+from daemon.commands.dockerimport.report import Reporter
 from daemon.commands.dockerimport.source import KINDS
 from tests.unit.daemon.dockerimport import root as docker
 
@@ -109,17 +109,17 @@ def source(tmp_path: Path, engine: Engine) -> DataRoot:
 
 
 def carried(
-    engine: Any, source: DataRoot, tell: Teller | None = None, interfaces: Collection[str] = ("lo",)
-) -> Carrier:
+    engine: Any, source: DataRoot, tell: Reporter | None = None, interfaces: Collection[str] = ("lo",)
+) -> Importer:
     found, there = source.read(), look(engine)
-    carrier = Carrier(engine, found, there, source.layers, tell or Teller(io.StringIO(), 0), lambda: interfaces)
+    carrier = Importer(engine, found, there, source.layers, tell or Reporter(io.StringIO(), 0), lambda: interfaces)
     carrier.carry(planned(found, there, KINDS))
     return carrier
 
 
 def test_everything_comes_once(engine: Engine, source: DataRoot) -> None:
     out = io.StringIO()
-    carrier = carried(engine, source, Teller(out, 4))
+    carrier = carried(engine, source, Reporter(out, 4))
     assert (carrier.done, carrier.failed) == (
         [("image", "app:1"), ("volume", "db"), ("network", "shop_default"), ("container", "web")],
         [],

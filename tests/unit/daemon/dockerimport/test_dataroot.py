@@ -10,7 +10,7 @@ import pytest
 
 from api.errors import NotFound
 from daemon.commands.dockerimport.dataroot import DataRoot
-from daemon.commands.dockerimport.plan import There, planned
+from daemon.commands.dockerimport.plan import Existing, planned
 from daemon.commands.dockerimport.source import MountPoint
 from tests.unit.daemon.dockerimport import root as docker
 
@@ -41,7 +41,7 @@ def test_a_volume_behind_a_link_is_shown_with_its_real_place(tmp_path: Path) -> 
     (tmp_path / "disk").mkdir()
     (tmp_path / "docker/volumes/db/_data").rmdir()
     (tmp_path / "docker/volumes/db/_data").symlink_to(tmp_path / "disk")
-    plan = planned(DataRoot(tmp_path / "docker").read(), There(), ["volume"])
+    plan = planned(DataRoot(tmp_path / "docker").read(), Existing(), ["volume"])
     assert plan.lines() == [f"volume db, from {tmp_path}/disk", "volume near"]
 
 

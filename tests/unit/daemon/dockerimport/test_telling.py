@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import io
 
-from daemon.commands.dockerimport.report import INTERVAL_S, Teller, summary
-from daemon.commands.dockerimport.source import Left
+from daemon.commands.dockerimport.report import INTERVAL_S, Reporter, summary
+from daemon.commands.dockerimport.source import Skipped
 
 
 def test_large_things_are_told_now_and_then() -> None:
     now = [0.0]
     out = io.StringIO()
-    tell = Teller(out, 2, lambda: now[0])
+    tell = Reporter(out, 2, lambda: now[0])
     tell.begin("volume", "db")
     for _ in range(6):
         now[0] += INTERVAL_S / 2
@@ -24,8 +24,8 @@ def test_large_things_are_told_now_and_then() -> None:
 
 
 def test_the_summary_has_a_line_for_each_reason() -> None:
-    left = [Left("volume", f"{number}", "there") for number in range(10)]
-    left.append(Left("container", "web", "no room", damaged=True))
+    left = [Skipped("volume", f"{number}", "there") for number in range(10)]
+    left.append(Skipped("container", "web", "no room", damaged=True))
     assert summary([("image", "a"), ("container", "x"), ("container", "y")], left).splitlines() == [
         "came over: 1 image, 2 containers",
         f"skipped: {', '.join(f'volume {number}' for number in range(8))} and 2 more: there",

@@ -28,7 +28,7 @@ Config = dict[str, Any]
 NOP = "#(nop) "
 DEFAULT_SHELL = ["/bin/sh", "-c"]
 DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-SCRIPT_PLACE = "/dev/pipes/script"
+SCRIPT_PATH = "/dev/pipes/script"
 _PORT = re.compile(r"(\d+)(?:-(\d+))?(?:/(\w+))?")
 _ON_HOST = re.compile(r"^(?:(?:\[[^]]*\]|[\d.]+):)?(?:\d+(?:-\d+)?)?:(?=.)")
 """An address or port of the host before the container's port, which only `docker run` can use."""
@@ -129,7 +129,7 @@ class Script(msgspec.Struct, frozen=True):
 
     command: list[str]
     file: str = ""
-    """The content for `SCRIPT_PLACE`, if the command runs that file."""
+    """The content for `SCRIPT_PATH`, if the command runs that file."""
 
 
 def script_of(instruction: Instruction, config: Mapping[str, Any]) -> Script:
@@ -142,7 +142,7 @@ def script_of(instruction: Instruction, config: Mapping[str, Any]) -> Script:
     if announced(text) is None:
         return Script([*shell_of(config), text + "".join(f"\n{each.content}{each.name}" for each in documents)])
     if documents[0].text.startswith("#!"):
-        return Script([*shell_of(config), SCRIPT_PLACE], documents[0].text)
+        return Script([*shell_of(config), SCRIPT_PATH], documents[0].text)
     return Script([*shell_of(config), documents[0].text])
 
 

@@ -27,7 +27,7 @@ DEFAULT_AGENT = "default"
 _SSH_SOCKET = "/run/buildkit/ssh_agent."
 
 
-class MountWish(msgspec.Struct, frozen=True):
+class MountRequest(msgspec.Struct, frozen=True):
     """One mount."""
 
     kind: str
@@ -49,9 +49,9 @@ class MountWish(msgspec.Struct, frozen=True):
     """Name of the variable with the secret."""
 
 
-def parse_mounts(texts: Sequence[str], workdir: str, expand: Callable[[str], str]) -> list[MountWish]:
+def parse_mounts(texts: Sequence[str], workdir: str, expand: Callable[[str], str]) -> list[MountRequest]:
     """The mounts of one step. `expand` replaces variables. Raises InvalidArgument."""
-    found: list[MountWish] = []
+    found: list[MountRequest] = []
     for text in texts:
         sockets = sum(each.kind == "ssh" for each in found)
         found.append(_parse(text, workdir, expand, sockets))
@@ -76,7 +76,7 @@ def _fields(text: str) -> list[str]:
         raise InvalidArgument(f"invalid mount {text!r}: {error}") from None
 
 
-def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) -> MountWish:
+def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) -> MountRequest:
     fields: dict[str, str] = {}
     for field in _fields(text):
         key, equals, value = field.strip().partition("=")
@@ -105,7 +105,7 @@ def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) 
     if kind == "cache" and source and "from" not in fields:
         raise InvalidArgument("the source of a cache mount is a path in what `from` names, which is missing")
     target = posixpath.normpath(posixpath.join("/", workdir, target)) if target else ""
-    return MountWish(
+    return MountRequest(
         kind=kind,
         target=target,
         source=source,
@@ -113,7 +113,7 @@ def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) 
         id=name or target,
         sharing=sharing,
         writable=_writable(kind, fields),
-        required=_truth("required", fields),
+        required=_parse_bool("required", fields),
         mode=_number("mode", fields, {"cache": 0o755, "secret": 0o400, "ssh": 0o600}.get(kind, 0), 8),
         uid=_number("uid", fields, 0),
         gid=_number("gid", fields, 0),
@@ -125,14 +125,14 @@ def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) 
 def _writable(kind: str, fields: dict[str, str]) -> bool:
     for key in ("readonly", "ro"):
         if key in fields:
-            return not _truth(key, fields)
+            return not _parse_bool(key, fields)
     for key in ("readwrite", "rw"):
         if key in fields:
-            return _truth(key, fields)
+            return _parse_bool(key, fields)
     return kind == "cache"
 
 
-def _truth(key: str, fields: dict[str, str]) -> bool:
+def _parse_bool(key: str, fields: dict[str, str]) -> bool:
     value = fields.get(key, "false").lower()
     if value not in ("true", "false", "1", "0"):
         raise InvalidArgument(f"invalid value for {key}: {value}")

@@ -16,7 +16,7 @@ from worker.engine.builder.dockerfile.parser import BadLine, Instruction
 from worker.engine.builder.dockerfile.stages import Stage, find
 
 
-def look_ahead(
+def validate_stage(
     steps: Sequence[Instruction], state: State, stages: Sequence[Stage], index: int, replaced: Callable[[str], bool]
 ) -> Iterator[Finding]:
     """The warnings about variables and directories. Raises BadLine for a step that no file can make possible.

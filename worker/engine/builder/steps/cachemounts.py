@@ -26,7 +26,7 @@ KIND = "exec.cachemount"
 _ABOUT, _FILES = "about.json", "files"
 
 
-class About(msgspec.Struct, frozen=True):
+class CacheMountInfo(msgspec.Struct, frozen=True):
     """The stored description of a cache."""
 
     key: str
@@ -38,7 +38,7 @@ class About(msgspec.Struct, frozen=True):
 
 class _Cache(msgspec.Struct):
     home: Path
-    about: About
+    about: CacheMountInfo
     users: int = 0
     writing: threading.Lock = msgspec.field(default_factory=threading.Lock)
     """Steps that share the cache may end at the same time, while the cache is removed."""
@@ -61,7 +61,7 @@ class CacheMounts:
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
         for home in self._root.iterdir():
             try:
-                about = msgspec.json.decode((home / _ABOUT).read_bytes(), type=About)
+                about = msgspec.json.decode((home / _ABOUT).read_bytes(), type=CacheMountInfo)
                 self._known[home.name] = _Cache(home, about)
             except (OSError, msgspec.DecodeError):
                 remove_tree(home)
@@ -80,7 +80,9 @@ class CacheMounts:
                 cache = next((each for each in self._known.values() if each.about.key == key and
                               not (sharing == "private" and each.users)), None)  # fmt: skip
                 if cache is None:
-                    cache = await self._disk.run(self._make, About(key, description, self._clock.now_ns()), fill)
+                    cache = await self._disk.run(
+                        self._make, CacheMountInfo(key, description, self._clock.now_ns()), fill
+                    )
                     self._known[cache.home.name] = cache
                 cache.users += 1
             try:
@@ -92,7 +94,7 @@ class CacheMounts:
                 cache.about = msgspec.structs.replace(about, used_ns=now, times=about.times + 1)
                 await self._disk.run(_write, cache)
 
-    def _make(self, about: About, fill: Callable[[Path], None]) -> _Cache:
+    def _make(self, about: CacheMountInfo, fill: Callable[[Path], None]) -> _Cache:
         home = self._root / secrets.token_hex(12)
         home.mkdir(0o700)
         try:

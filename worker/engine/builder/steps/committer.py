@@ -61,50 +61,50 @@ class Committer:
         self._clock = clock
         self._version = version
 
-    async def commit(self, wish: NewImage) -> str:
+    async def commit(self, new_image: NewImage) -> str:
         """Make the image; returns its id. The image is on disk then, unless it is a step of a build.
 
         Raises: Conflict if the parent was removed meanwhile, OSError. A failure leaves nothing behind.
         """
         async with self._store.ingest() as ingestion:
-            parent = self._take_parent(ingestion, wish.parent)
-            added = await self._add_layer(ingestion, wish)
+            parent = self._take_parent(ingestion, new_image.parent)
+            added = await self._add_layer(ingestion, new_image)
             entry = HistoryEntry(
                 created=rfc3339nano(self._clock.now_ns()),
-                created_by=wish.created_by,
-                author=wish.author,
-                comment=wish.comment,
+                created_by=new_image.created_by,
+                author=new_image.author,
+                comment=new_image.comment,
                 empty_layer=not added,
             )
-            raw = self._document(wish, parent, [layer.diff_id for layer in ingestion.layers], entry)
-            return await ingestion.register(raw, wish.references, parent=wish.parent, built=wish.built)
+            raw = self._document(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
+            return await ingestion.register(raw, new_image.references, parent=new_image.parent, built=new_image.built)
 
-    async def take_over(self, wish: NewImage, source: str) -> str:
+    async def take_over(self, new_image: NewImage, source: str) -> str:
         """Make the image with the layer of the same step in `source`. If this was the last step of `source`, the result
         is `source` itself. Returns the image's id. Raises the errors of `commit`."""
         store = self._store
         async with store.ingest() as ingestion:
-            parent = self._take_parent(ingestion, wish.parent)
+            parent = self._take_parent(ingestion, new_image.parent)
             config = store.index.configs[source]
             history, done = config.history or [], len(parent.history or [])
             if len(history) == done + 1:
-                await store.set_parent(source, wish.parent)
+                await store.set_parent(source, new_image.parent)
                 return source
             entry = history[done]
             if not entry.empty_layer and not ingestion.known_layer(config.rootfs.diff_ids[len(ingestion.layers)]):
                 raise Internal(f"a layer of image {source} is missing")
-            raw = self._document(wish, parent, [layer.diff_id for layer in ingestion.layers], entry)
-            return await ingestion.register(raw, parent=wish.parent, later=True)
+            raw = self._document(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
+            return await ingestion.register(raw, parent=new_image.parent, later=True)
 
     async def adopt(
-        self, wish: NewImage, files: KnownFiles, bring: Callable[[Ingestion], Awaitable[None]]
+        self, new_image: NewImage, files: KnownFiles, bring: Callable[[Ingestion], Awaitable[None]]
     ) -> str | None:
         """Make the image with the files of the same step in a cache. `bring`: gets them into the ingestion.
 
         Returns the image's id; None if the files don't continue the parent's history: a step makes one layer at most.
         Raises the errors of `bring` and `commit`.
         """
-        parent = self._store.index.configs.get(wish.parent, ImageConfig())
+        parent = self._store.index.configs.get(new_image.parent, ImageConfig())
         before, diff_ids = parent.rootfs.diff_ids, [layer.diff_id for layer in files.layers]
         if diff_ids != before and len(diff_ids) != len(before) + 1:
             return None
@@ -112,13 +112,13 @@ class Committer:
             await bring(ingestion)
             entry = HistoryEntry(
                 created=files.created,
-                created_by=wish.created_by,
-                author=wish.author,
-                comment=wish.comment,
+                created_by=new_image.created_by,
+                author=new_image.author,
+                comment=new_image.comment,
                 empty_layer=diff_ids == before,
             )
-            raw = self._document(wish, parent, diff_ids, entry)
-            return await ingestion.register(raw, parent=wish.parent, later=True)
+            raw = self._document(new_image, parent, diff_ids, entry)
+            return await ingestion.register(raw, parent=new_image.parent, later=True)
 
     async def date(self, image: str, older: int, moment: str) -> str:
         """An image as if it was made at this moment, but for its `older` entries of the history. Returns its id."""
@@ -141,15 +141,15 @@ class Committer:
                 raise Internal(f"layer {diff_id} of image {parent} is missing")
         return config
 
-    async def _add_layer(self, ingestion: Ingestion, wish: NewImage) -> bool:
+    async def _add_layer(self, ingestion: Ingestion, new_image: NewImage) -> bool:
         """False when nothing was written."""
-        upper = wish.upper
+        upper = new_image.upper
         if upper is None:
             return False
         disk, writer = self._store.disk, self._store.blobs.writer()
         stop = threading.Event()
         try:
-            layer = await disk.run(write_layer, upper, writer, stop.is_set, wish.without)
+            layer = await disk.run(write_layer, upper, writer, stop.is_set, new_image.without)
             if not layer.entries:
                 return False
             tar_size = writer.size
@@ -159,24 +159,24 @@ class Committer:
             stop.set()
             await disk.run(writer.close)
         ready = None
-        if wish.give and layer.whole:
+        if new_image.give and layer.whole:
             # on another file system the move fails, and the layer is unpacked from its archive instead
             with contextlib.suppress(OSError):
                 ready = self._store.layers.take(upper, blob, layer.size, tar_size)
         await ingestion.add_layer(blob, blob, ready=ready)
         return True
 
-    def _document(self, wish: NewImage, parent: ImageConfig, diff_ids: list[str], entry: HistoryEntry) -> bytes:
-        platform = wish.platform
-        if parent.architecture and not wish.relabelled:
+    def _document(self, new_image: NewImage, parent: ImageConfig, diff_ids: list[str], entry: HistoryEntry) -> bytes:
+        platform = new_image.platform
+        if parent.architecture and not new_image.relabelled:
             platform = platform_of(parent)
         document: dict[str, Any] = {
             "architecture": platform.architecture,
-            "author": wish.author,
-            "comment": wish.comment,
-            "config": wish.config,
-            "container": wish.container,
-            "container_config": wish.container_config,
+            "author": new_image.author,
+            "comment": new_image.comment,
+            "config": new_image.config,
+            "container": new_image.container,
+            "container_config": new_image.container_config,
             "created": entry.created,
             "docker_version": self._version,
             "history": [*(parent.history or []), entry],

@@ -92,7 +92,7 @@ class _Look:
         """The digest of the files behind a pattern; "" if one of them is a directory: then different trees can have the
         same digest, as BuildKit makes it."""
         parts = []
-        for path in sorted(paths, key=_place):
+        for path in sorted(paths, key=_sort_key):
             fd = open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)
             try:
                 info = os.fstat(fd)
@@ -151,6 +151,6 @@ class _Look:
         return f"sha256:{hasher.hexdigest()}"
 
 
-def _place(path: str) -> bytes:
+def _sort_key(path: str) -> bytes:
     """Puts paths in BuildKit's order: what is in a directory comes right after it."""
     return os.fsencode(path.replace("/", "\0"))

@@ -12,10 +12,10 @@ import posixpath
 import threading
 
 from api.errors import InvalidArgument
-from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.merging import copy_one, merge
 from worker.engine.builder.steps.sources import Source, reason_of
-from worker.engine.builder.steps.staging import Aside
+from worker.engine.builder.steps.staging import Staging
 from worker.engine.files import directories
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.extract import ExtractOptions, extract
@@ -25,7 +25,7 @@ from worker.engine.files.tarstream import TarReader
 DISK_FAILS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
 
 
-def copy(source: Source, root: int, destination: str, look: Look, aside: Aside | None = None) -> None:
+def copy(source: Source, root: int, destination: str, look: FileAttrs, aside: Staging | None = None) -> None:
     """Copy one source to `destination`, an absolute path below `root`. A path with a slash at its end is a directory.
     New files may be made in `aside`.
 
@@ -71,7 +71,7 @@ def is_directory(root: int, path: str) -> bool:
     return True
 
 
-def _copy_into_directory(source: Source, root: int, destination: str, look: Look, aside: Aside | None) -> None:
+def _copy_into_directory(source: Source, root: int, destination: str, look: FileAttrs, aside: Staging | None) -> None:
     existed = is_directory(root, destination)
     make_directories(root, destination, look.above, look.directories)
     origin = open_directory(source.root, source.path)
@@ -81,20 +81,20 @@ def _copy_into_directory(source: Source, root: int, destination: str, look: Look
             if not existed:
                 os.fchown(target, *look.maker)
                 os.fchmod(target, look.copied)
-            merge(source, origin, target, look, aside, _place(root, target) if aside is not None else "")
+            merge(source, origin, target, look, aside, _relative_path(root, target) if aside is not None else "")
         finally:
             os.close(target)
     finally:
         os.close(origin)
 
 
-def _place(root: int, directory: int) -> str:
+def _relative_path(root: int, directory: int) -> str:
     """Path of a directory relative to its root."""
     above, here = (os.readlink(f"/proc/self/fd/{fd}") for fd in (root, directory))
     return posixpath.relpath(here, above)
 
 
-def _copy_file_to(source: Source, root: int, destination: str, look: Look) -> None:
+def _copy_file_to(source: Source, root: int, destination: str, look: FileAttrs) -> None:
     if destination.endswith("/") or is_directory(root, destination):
         above, name = destination.rstrip("/") or "/", source.name  # a link of this name is replaced
     else:
@@ -144,7 +144,7 @@ def _is_archive(source: Source) -> bool:
             return False
 
 
-def _unpack(source: Source, root: int, destination: str, look: Look) -> None:
+def _unpack(source: Source, root: int, destination: str, look: FileAttrs) -> None:
     make_directories(root, destination, look.unpacked)
     target = open_directory(root, destination)
     try:

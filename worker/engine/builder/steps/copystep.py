@@ -27,8 +27,8 @@ from worker.engine.builder.dockerfile.parser import Instruction
 from worker.engine.builder.downloads import download, is_web_address
 from worker.engine.builder.steps import copying, sources
 from worker.engine.builder.steps.contenthash import checksum
-from worker.engine.builder.steps.fileattrs import Look
-from worker.engine.builder.steps.layers import Layering, Origin, opened
+from worker.engine.builder.steps.fileattrs import FileAttrs
+from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.builder.steps.owners import owner_of
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.workspace import MountedRoot
@@ -36,12 +36,12 @@ from worker.engine.builder.steps.workspace import MountedRoot
 _CHECKSUM = "sha256:"
 
 
-async def copy(layers: Layering, instruction: Instruction) -> None:
+async def copy(layers: LayerBuilder, instruction: Instruction) -> None:
     """Run one COPY or ADD. Raises InvalidArgument, NotFound, Upstream."""
     await _Copy(layers, instruction).run()
 
 
-async def foreseen(layers: Layering, instruction: Instruction, origin: Files | None) -> Files:
+async def foreseen(layers: LayerBuilder, instruction: Instruction, origin: Files | None) -> Files:
     """The keys of the files after a COPY or ADD that is not carried out. `origin`: those of the stage or image in
     `--from`; None without one. Raises the errors of `copy`."""
     return await _Copy(layers, instruction).foreseen(origin)
@@ -61,7 +61,7 @@ class _Taken(msgspec.Struct):
 
 
 class _Copy:
-    def __init__(self, layers: Layering, instruction: Instruction) -> None:
+    def __init__(self, layers: LayerBuilder, instruction: Instruction) -> None:
         self._layers = layers
         self._instruction = instruction
         self._name = instruction.name
@@ -80,7 +80,7 @@ class _Copy:
         if layers.job.classic and len(texts) > 1 and not target.endswith("/") and not self._parents:
             raise InvalidArgument(many)
         slash, destination = self._destination(target)
-        mode = parse_mode(self._chmod) if self._chmod else Look().mode
+        mode = parse_mode(self._chmod) if self._chmod else FileAttrs().mode
         async with contextlib.AsyncExitStack() as stack:
             found = await self._sources(stack, texts)
             if not found and (layers.job.classic or not any(map(may_match_nothing, texts))):
@@ -104,13 +104,13 @@ class _Copy:
                         text = f"--chown={self._chown}: the image has no {absent}, so the files belong to {uid}:{gid}"
                         layers.job.client.warn(text, line=self._instruction.line)
                     if layers.job.classic:
-                        look = Look(owner, mode, copied=mode(stat.S_IFDIR | 0o755))
+                        look = FileAttrs(owner, mode, copied=mode(stat.S_IFDIR | 0o755))
                     else:
                         kept = bool(self._from) and not self._chown
                         archived = owner if self._chown else None
                         # `u=rwx` is for what is copied alone; new directories are made with a umask.
                         above = mode(0) & 0o755 if self._chmod[:1].isdigit() else 0o755
-                        look = Look(
+                        look = FileAttrs(
                             owner=None if kept else owner,
                             mode=mode,
                             unpacked=owner,
@@ -173,7 +173,7 @@ class _Copy:
         """Flags that change the result without changing a source's digest."""
         flags = f"--chown={self._chown}" if self._chown else ""
         if flags and self._name == "ADD" and not self._layers.job.classic:
-            flags += "  "  # layers of earlier releases have other owners (`Look.archived`), and must not be found
+            flags += "  "  # layers of earlier releases have other owners (`FileAttrs.archived`), and must not be found
         flags += f"--chmod={self._chmod} " if self._chmod else ""
         flags += f"--unpack={self._instruction.flags['unpack']} " if "unpack" in self._instruction.flags else ""
         return flags + ("--parents " if self._parents else "")
@@ -316,7 +316,7 @@ def make_workdir(merged: Path, path: str, user: str) -> None:
         os.close(root)
 
 
-def copy_all(root: MountedRoot, found: Sequence[Source], destination: str, look: Look) -> None:
+def copy_all(root: MountedRoot, found: Sequence[Source], destination: str, look: FileAttrs) -> None:
     """Copy to a place in a root. Raises InvalidArgument."""
     with contextlib.ExitStack() as stack:
         merged = opened(stack, root.merged)

@@ -12,7 +12,7 @@ from worker.engine.builder.dockerfile.modes import Mode
 ROOT = (0, 0)
 
 
-class Look(msgspec.Struct, frozen=True):
+class FileAttrs(msgspec.Struct, frozen=True):
     """Attributes of copied files."""
 
     owner: tuple[int, int] | None = ROOT

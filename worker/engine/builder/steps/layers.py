@@ -19,7 +19,7 @@ from worker.engine.builder.cache import find_cached, find_named, is_below, key_o
 from worker.engine.builder.cachekey import UNKNOWN, Files, base_image
 from worker.engine.builder.dockerfile.evaluate import NOP, Config, State, shell_of
 from worker.engine.builder.job import Job
-from worker.engine.builder.progress import Teller
+from worker.engine.builder.progress import Reporter
 from worker.engine.builder.steps.committer import NewImage
 from worker.engine.builder.steps.workspace import MountedRoot
 from worker.engine.images import reference as references
@@ -41,14 +41,14 @@ class Origin(msgspec.Struct, frozen=True):
     files: Files = UNKNOWN
 
 
-class Layering:
+class LayerBuilder:
     """The images of one stage. `state` has the newest image."""
 
     def __init__(
         self,
         job: Job,
         state: State,
-        teller: Teller,
+        reporter: Reporter,
         stage_image: Callable[[str], Awaitable[tuple[str, Files] | None]],
         *,
         cached: bool,
@@ -60,7 +60,7 @@ class Layering:
         """
         self.job = job
         self.state = state
-        self.teller = teller
+        self.reporter = reporter
         self.platform: Platform | None = None
         self.relabelled = False
         """The base is for another platform than the stage. What is made of it counts as the stage's."""
@@ -128,7 +128,7 @@ class Layering:
             done = self._cached and await self._found(command, container_config, files)
             if not done:
                 self.made |= files is not None and files.in_caches
-                self.teller.making()
+                self.reporter.making()
             yield done
             if made is not None:
                 made[key] = self.state.image
@@ -151,7 +151,7 @@ class Layering:
 
     def _take(self, found: str) -> None:
         """Go on from the image of the same step, made before."""
-        self.teller.cached()
+        self.reporter.cached()
         self.stand_on(found)
         self.state.config["Image"] = found
 
@@ -163,7 +163,7 @@ class Layering:
         if source is None:
             return None
         self._sources = [source]  # later steps may only continue the same history
-        return await tools.committer.take_over(self._wish(command, container_config), source)
+        return await tools.committer.take_over(self._new_image(command, container_config), source)
 
     async def _adopted(self, files: Files, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made with the step's files from a cache; None if no cache has them."""
@@ -173,14 +173,14 @@ class Layering:
                 known = next((each for key in files.keys if (each := steps.find(key)) is not None), None)
                 if known is not None:
                     bring = partial(CacheImporter(tools.registries).fetch_layers, steps, known)
-                    image = await tools.committer.adopt(self._wish(command, container_config), known, bring)
+                    image = await tools.committer.adopt(self._new_image(command, container_config), known, bring)
                     if image is not None:
                         return image
             except ShoalError as error:
                 self.job.client.warn(f"a step of a cache can't be used: {error.message}")
         return None
 
-    def _wish(self, command: list[str], container_config: Config) -> NewImage:
+    def _new_image(self, command: list[str], container_config: Config) -> NewImage:
         """An image for the step, with layers from elsewhere."""
         return NewImage(
             self.state.image,
@@ -288,7 +288,7 @@ class Layering:
             if stage is not None:
                 view, files = await job.tools.store.resolve(stage[0]), stage[1]
             else:
-                view = await self.image(named or name, self.teller.pulling, pull=False)
+                view = await self.image(named or name, self.reporter.pulling, pull=False)
                 files = self.files_of(view.id)
         except (NotFound, Upstream) as error:
             raise type(error)(f"invalid from flag value {name}: {error.message}") from error

@@ -8,29 +8,29 @@ import stat
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument
-from worker.engine.builder.steps.fileattrs import Look
+from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.sources import Source
-from worker.engine.builder.steps.staging import Aside
+from worker.engine.builder.steps.staging import Staging
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tree import Attributes, copy_entry, remove_at
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
-def merge(what: Source, origin: int, target: int, look: Look, aside: Aside | None, place: str) -> None:
-    """Copy the content of `origin` into `target`, whose path in its root is `place`. New files may be made in `aside`.
+def merge(what: Source, origin: int, target: int, look: FileAttrs, aside: Staging | None, path: str) -> None:
+    """Copy the content of `origin` into `target`, whose path in its root is `path`. New files may be made in `aside`.
     Raises InvalidArgument, OSError."""
     with contextlib.ExitStack() as stack:
         beside = -1
         if aside is not None:
             beside = os.open(aside.home, _DIRECTORY)
             stack.callback(os.close, beside)
-        _Merge(what, origin, target, look, aside, beside, place).run()
+        _Merge(what, origin, target, look, aside, beside, path).run()
 
 
 class _Merge:
     def __init__(
-        self, what: Source, origin: int, target: int, look: Look, aside: Aside | None, beside: int, top: str
+        self, what: Source, origin: int, target: int, look: FileAttrs, aside: Staging | None, beside: int, top: str
     ) -> None:
         self._what = what
         self._origin = origin
@@ -84,17 +84,17 @@ class _Merge:
             os.close(source)
 
     def _entries(
-        self, source: int, names: Sequence[str], where: str, base: int, place: str
+        self, source: int, names: Sequence[str], where: str, base: int, location: str
     ) -> list[tuple[str, str | None]]:
-        """Copy some entries to directory `place` of `base`. Returns as `_directory`."""
+        """Copy some entries to directory `path` of `base`. Returns as `_directory`."""
         below: list[tuple[str, str | None]] = []
-        into = open_directory(base, place)
+        into = open_directory(base, location)
         try:
             for name in names:
                 info = os.stat(name, dir_fd=source, follow_symlinks=False)
-                path, new = _join(where, name), _join(place, name)
+                path, new = _join(where, name), _join(location, name)
                 if stat.S_ISDIR(info.st_mode):
-                    _make_place(into, name, path, replaces=self._look.replaces)
+                    _make_directory(into, name, path, replaces=self._look.replaces)
                     self._made.append((base, new, info))
                     below.append((path, new if base == self._beside else None))
                 else:
@@ -140,7 +140,7 @@ def _is_own_directory(target: int, name: str) -> bool:
     return stat.S_ISDIR(os.stat(name, dir_fd=target, follow_symlinks=False).st_mode)
 
 
-def _make_place(target: int, name: str, path: str, *, replaces: bool) -> None:
+def _make_directory(target: int, name: str, path: str, *, replaces: bool) -> None:
     """Make a directory with this name. With `replaces`, it may replace anything else."""
     with contextlib.suppress(FileNotFoundError):
         if _is_own_directory(target, name):
@@ -151,7 +151,7 @@ def _make_place(target: int, name: str, path: str, *, replaces: bool) -> None:
     os.mkdir(name, 0o700, dir_fd=target)
 
 
-def make_way(target: int, name: str, look: Look) -> None:
+def make_way(target: int, name: str, look: FileAttrs) -> None:
     """Remove whatever has this name, to make room for an entry other than a directory."""
     if not look.replaces:
         with contextlib.suppress(FileNotFoundError):
@@ -160,7 +160,7 @@ def make_way(target: int, name: str, look: Look) -> None:
     remove_at(target, name)  # a directory too
 
 
-def copy_one(origin: int, name: str, info: os.stat_result, target: int, new: str, look: Look) -> None:
+def copy_one(origin: int, name: str, info: os.stat_result, target: int, new: str, look: FileAttrs) -> None:
     """Copy an entry other than a directory. It replaces whatever has its name."""
     attributes = Attributes(look.owner_of(info), look.mode(info.st_mode), (info.st_mtime_ns, info.st_mtime_ns))
     try:

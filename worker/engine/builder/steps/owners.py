@@ -16,26 +16,26 @@ from worker.engine.runtime.users import MAX_ID, resolve
 _UNCLEAR = "unable to convert uid/gid chown string to host mapping"
 
 
-class Found(NamedTuple):
+class OwnerIds(NamedTuple):
     owner: tuple[int, int]
     unknown: Sequence[str] = ()
     """Names that the image does not have."""
 
 
-def owner_of(chown: str, merged: Path, *, classic: bool) -> Found:
+def owner_of(chown: str, merged: Path, *, classic: bool) -> OwnerIds:
     """User and group of `USER[:GROUP]` in a root. Raises InvalidArgument."""
     if not chown:
-        return Found(ROOT)
+        return OwnerIds(ROOT)
     passwd, groups = read_text(merged, "/etc/passwd"), read_text(merged, "/etc/group")
     if classic:
-        return Found(_classic(chown, passwd, groups))
+        return OwnerIds(_classic(chown, passwd, groups))
     found = owner_by(chown, passwd, groups)
     if found.unknown and not os.listdir(merged):
         raise InvalidArgument(f"{_UNCLEAR}: an empty image has no user or group {found.unknown[0]}")
     return found
 
 
-def owner_by(chown: str, passwd: str, groups: str) -> Found:
+def owner_by(chown: str, passwd: str, groups: str) -> OwnerIds:
     """As BuildKit has it: a number stands for the group of the same number, too, and a user's name for the user's own
     group. An unknown user is root, and an unknown group changes nothing. Pure."""
     user, colon, group = chown.partition(":")
@@ -54,7 +54,7 @@ def owner_by(chown: str, passwd: str, groups: str) -> Found:
             gid = wanted if wanted is not None else resolve(f"0:{group}", "", groups).user.gid
         except InvalidArgument:
             unknown.append(group)
-    return Found((uid, gid), unknown)
+    return OwnerIds((uid, gid), unknown)
 
 
 def _number(text: str) -> int | None:

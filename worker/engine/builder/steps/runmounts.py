@@ -19,11 +19,11 @@ import msgspec
 from api.errors import InvalidArgument, NotFound
 from api.types.mount import Mount
 from worker.engine.builder.cachekey import Copied, Files, in_order
-from worker.engine.builder.dockerfile.evaluate import SCRIPT_PLACE
-from worker.engine.builder.dockerfile.mountflags import MountWish
+from worker.engine.builder.dockerfile.evaluate import SCRIPT_PATH
+from worker.engine.builder.dockerfile.mountflags import MountRequest
 from worker.engine.builder.steps import sources
 from worker.engine.builder.steps.contenthash import checksum
-from worker.engine.builder.steps.layers import Layering, Origin, opened
+from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.containers.rootfs.inroot import resolved
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.files.tree import copy_tree
@@ -35,17 +35,17 @@ class Prepared(msgspec.Struct):
     mounts: list[Mount] = msgspec.field(default_factory=list)
     tmpfs: dict[str, str] = msgspec.field(default_factory=dict)
     env: list[str] = msgspec.field(default_factory=list)
-    places: list[str] = msgspec.field(default_factory=list)
+    mount_points: list[str] = msgspec.field(default_factory=list)
     """Mount points that the image lacks, deepest first."""
 
 
-class Mounting:
+class RunMounts:
     """The mounts of one step. They stay until `stack` is closed."""
 
-    def __init__(self, layers: Layering, wishes: Sequence[MountWish], stack: contextlib.AsyncExitStack) -> None:
+    def __init__(self, layers: LayerBuilder, mounts: Sequence[MountRequest], stack: contextlib.AsyncExitStack) -> None:
         self._layers = layers
         self._job = layers.job
-        self._wishes = wishes
+        self._requests = mounts
         self._stack = stack
         self._origins: dict[str, Origin] = {}
         self._memory: Path | None = None
@@ -54,15 +54,15 @@ class Mounting:
         """A description of the mounts for the history, by which the cache finds the step. The content of caches and
         secrets is not part of it."""
         found = []
-        for wish in self._wishes:
-            if wish.origin:  # resolved now, because building another stage takes the locks of its steps
-                await self._origin(wish.origin)
-            word = f"--mount=type={wish.kind},target={wish.target}"
-            if wish.kind == "bind":
-                word += f",source={wish.source or '.'},{await self._digest(wish)}"
-            elif wish.env:
-                word += f",env={wish.env}"
-            found.append(word + (f",id={wish.id}" if wish.id != wish.target else ""))
+        for mount in self._requests:
+            if mount.origin:  # resolved now, because building another stage takes the locks of its steps
+                await self._origin(mount.origin)
+            word = f"--mount=type={mount.kind},target={mount.target}"
+            if mount.kind == "bind":
+                word += f",source={mount.source or '.'},{await self._digest(mount)}"
+            elif mount.env:
+                word += f",env={mount.env}"
+            found.append(word + (f",id={mount.id}" if mount.id != mount.target else ""))
         return found
 
     async def _origin(self, name: str) -> Origin:
@@ -74,9 +74,9 @@ class Mounting:
                 self._origins[""] = Origin([await self._job.contexts.get(whole=self._layers.triggered)])
         return self._origins[name]
 
-    async def _digest(self, wish: MountWish) -> str:
-        origin, tools = await self._origin(wish.origin), self._job.tools
-        whole = wish.source.strip("/") in ("", ".")
+    async def _digest(self, mount: MountRequest) -> str:
+        origin, tools = await self._origin(mount.origin), self._job.tools
+        whole = mount.source.strip("/") in ("", ".")
         if origin.image and whole:
             return origin.image
         async with contextlib.AsyncExitStack() as stack:
@@ -84,17 +84,17 @@ class Mounting:
             if origin.image:
                 root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
             found = await tools.disk.run(
-                sources.find_sources, opened(stack, root), "/" if whole else _literal(wish.source),
-                what="RUN --mount", unpack=False, from_context=not wish.origin, owned=True, strict=False,
+                sources.find_sources, opened(stack, root), "/" if whole else _literal(mount.source),
+                what="RUN --mount", unpack=False, from_context=not mount.origin, owned=True, strict=False,
             )  # fmt: skip
             return sources.combined_digest(found)
 
     async def copied(self, foreseen: Mapping[str, Files] | None = None) -> dict[str, Copied]:
         """The mounted files by origin, for keys. `foreseen`: origins that are not here."""
         paths: dict[str, list[str]] = {}
-        for wish in in_order(self._wishes):
-            if wish.kind == "bind":
-                paths.setdefault(wish.origin, []).append(wish.source)
+        for mount in in_order(self._requests):
+            if mount.kind == "bind":
+                paths.setdefault(mount.origin, []).append(mount.source)
         known = foreseen or {}
         return {
             name: Copied(known[name], each) if name in known else await self._copied(await self._origin(name), each)
@@ -114,82 +114,92 @@ class Mounting:
     # --- when the step really runs ---
 
     async def prepare(self, script: str, command: str) -> Prepared:
-        """`script`: the content of `SCRIPT_PLACE`; "" for none. `command`: the step's text, to describe caches in
+        """`script`: the content of `SCRIPT_PATH`; "" for none. `command`: the step's text, to describe caches in
         lists."""
         done = Prepared()
         if script:
             file = await self._in_memory(script.encode("utf-8", "surrogateescape"), 0o755, 0, 0)
-            done.mounts.append(_bound(file, SCRIPT_PLACE, writable=False))
+            done.mounts.append(_bound(file, SCRIPT_PATH, writable=False))
         # all steps lock caches in the same order, so none can block another for ever
-        for wish in sorted(self._wishes, key=lambda wish: (wish.sharing == "locked", wish.id)):
-            if wish.kind == "bind":
-                done.mounts.append(_bound(await self._source(wish), wish.target, writable=wish.writable))
-            elif wish.kind == "cache":
-                done.mounts.append(_bound(await self._cache(wish, command), wish.target, writable=wish.writable))
-            elif wish.kind == "tmpfs":
-                done.tmpfs[wish.target] = "exec" + (f",size={wish.size}" if wish.size else "")
-            elif wish.kind == "secret":
-                await self._secret(wish, done)
+        for mount_request in sorted(
+            self._requests, key=lambda mount_request: (mount_request.sharing == "locked", mount_request.id)
+        ):
+            if mount_request.kind == "bind":
+                done.mounts.append(
+                    _bound(await self._source(mount_request), mount_request.target, writable=mount_request.writable)
+                )
+            elif mount_request.kind == "cache":
+                done.mounts.append(
+                    _bound(
+                        await self._cache(mount_request, command), mount_request.target, writable=mount_request.writable
+                    )
+                )
+            elif mount_request.kind == "tmpfs":
+                done.tmpfs[mount_request.target] = "exec" + (
+                    f",size={mount_request.size}" if mount_request.size else ""
+                )
+            elif mount_request.kind == "secret":
+                await self._secret(mount_request, done)
             else:
-                await self._agent(wish, done)
+                await self._agent(mount_request, done)
         targets = [*(mount.target for mount in done.mounts), *done.tmpfs]
         if targets:
             async with self._layers.root() as root:
-                done.places = await self._job.tools.disk.run(_missing, root.merged, targets)
+                done.mount_points = await self._job.tools.disk.run(_missing, root.merged, targets)
         return done
 
-    async def _source(self, wish: MountWish) -> Path:
+    async def _source(self, mount: MountRequest) -> Path:
         """The directory or file to mount. Changes to it are lost after the step."""
-        origin, tools = await self._origin(wish.origin), self._job.tools
+        origin, tools = await self._origin(mount.origin), self._job.tools
         root = tools.remap.seen(origin.layers[0])
-        if origin.image or wish.writable:
+        if origin.image or mount.writable:
             made = await self._stack.enter_async_context(tools.workspace.root(origin.layers, tools.remap))
             root = made.merged
-        return await tools.disk.run(_within, root, wish.source)
+        return await tools.disk.run(_within, root, mount.source)
 
-    async def _cache(self, wish: MountWish, command: str) -> Path:
-        tools, owner = self._job.tools, f"{wish.uid}:{wish.gid}:{wish.mode:o}"
-        key, start = "\0".join((wish.id, owner)), None
-        if wish.origin:
-            origin = await self._origin(wish.origin)
-            key = "\0".join((key, origin.image or wish.origin, wish.source))
+    async def _cache(self, mount: MountRequest, command: str) -> Path:
+        tools, owner = self._job.tools, f"{mount.uid}:{mount.gid}:{mount.mode:o}"
+        key, start = "\0".join((mount.id, owner)), None
+        if mount.origin:
+            origin = await self._origin(mount.origin)
+            key = "\0".join((key, origin.image or mount.origin, mount.source))
             async with tools.workspace.root(origin.layers) as root:
-                start = await tools.disk.run(_within, root.merged, wish.source)
-                return await self._taken(wish, key, command, start)
-        return await self._taken(wish, key, command, start)
+                start = await tools.disk.run(_within, root.merged, mount.source)
+                return await self._taken(mount, key, command, start)
+        return await self._taken(mount, key, command, start)
 
-    async def _taken(self, wish: MountWish, key: str, command: str, start: Path | None) -> Path:
+    async def _taken(self, mount: MountRequest, key: str, command: str, start: Path | None) -> Path:
         caches = self._job.tools.caches
-        about = f"cached mount {wish.target} from exec {command}"
-        fill = functools.partial(_fill, wish, start)
-        place = await self._stack.enter_async_context(caches.take(key, wish.sharing, about, fill))
-        return self._job.tools.remap.seen(place)
+        about = f"cached mount {mount.target} from exec {command}"
+        fill = functools.partial(_fill, mount, start)
+        path = await self._stack.enter_async_context(caches.take(key, mount.sharing, about, fill))
+        return self._job.tools.remap.seen(path)
 
-    async def _secret(self, wish: MountWish, done: Prepared) -> None:
-        data = await self._job.client.secret(wish.id)
+    async def _secret(self, mount: MountRequest, done: Prepared) -> None:
+        data = await self._job.client.secret(mount.id)
         if data is None:
-            if wish.required:
-                raise InvalidArgument(f"secret {wish.id}: not found")
+            if mount.required:
+                raise InvalidArgument(f"secret {mount.id}: not found")
             return
-        if wish.env:
+        if mount.env:
             if b"\0" in data:
-                raise InvalidArgument(f"secret {wish.id} has a NUL, and can't be a variable")
-            done.env.append(f"{wish.env}={os.fsdecode(data)}")
-        if wish.target:
-            file = await self._in_memory(data, wish.mode, wish.uid, wish.gid)
-            done.mounts.append(_bound(file, wish.target, writable=False))
+                raise InvalidArgument(f"secret {mount.id} has a NUL, and can't be a variable")
+            done.env.append(f"{mount.env}={os.fsdecode(data)}")
+        if mount.target:
+            file = await self._in_memory(data, mount.mode, mount.uid, mount.gid)
+            done.mounts.append(_bound(file, mount.target, writable=False))
 
-    async def _agent(self, wish: MountWish, done: Prepared) -> None:
+    async def _agent(self, mount: MountRequest, done: Prepared) -> None:
         try:
-            socket = await self._stack.enter_async_context(self._job.client.agent(wish.id))
+            socket = await self._stack.enter_async_context(self._job.client.agent(mount.id))
         except NotFound as error:
-            if wish.required:
-                raise InvalidArgument(f"unset ssh forward key {wish.id}: {error.message}") from error
+            if mount.required:
+                raise InvalidArgument(f"unset ssh forward key {mount.id}: {error.message}") from error
             return
-        await self._job.tools.disk.run(_give, socket, wish.mode, *self._owner(wish.uid, wish.gid))
-        done.mounts.append(_bound(socket, wish.target, writable=True))
+        await self._job.tools.disk.run(_give, socket, mount.mode, *self._owner(mount.uid, mount.gid))
+        done.mounts.append(_bound(socket, mount.target, writable=True))
         if not any(entry.startswith("SSH_AUTH_SOCK=") for entry in done.env):
-            done.env.append(f"SSH_AUTH_SOCK={wish.target}")
+            done.env.append(f"SSH_AUTH_SOCK={mount.target}")
 
     def _owner(self, uid: int, gid: int) -> tuple[int, int]:
         """The ids for files outside the data root."""
@@ -225,17 +235,17 @@ def _within(root: Path, path: str) -> Path:
         os.close(fd)
 
 
-def _fill(wish: MountWish, start: Path | None, place: Path) -> None:
-    place.mkdir(0o700)
+def _fill(mount: MountRequest, start: Path | None, location: Path) -> None:
+    location.mkdir(0o700)
     if start is not None:
-        source, target = (os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) for path in (start, place))
+        source, target = (os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) for path in (start, location))
         try:
             copy_tree(source, target)
         finally:
             os.close(source)
             os.close(target)
-    if start is None or (wish.uid, wish.gid, wish.mode) != (0, 0, 0o755):
-        _give(place, wish.mode, wish.uid, wish.gid)
+    if start is None or (mount.uid, mount.gid, mount.mode) != (0, 0, 0o755):
+        _give(location, mount.mode, mount.uid, mount.gid)
 
 
 def _give(path: Path, mode: int, uid: int, gid: int) -> None:

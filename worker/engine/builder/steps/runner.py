@@ -18,9 +18,9 @@ from api.errors import NotFound, ShoalError
 from api.types.build import BuildRequest
 from api.types.container import (
     ContainerSummary,
-    CreateAnswer,
     CreateBody,
     CreateOptions,
+    CreateResponse,
     HealthConfig,
     HostConfig,
     LogConfig,
@@ -43,7 +43,7 @@ class BuildContainers(Protocol):
 
     async def create(
         self, name: str | None, body: CreateBody, options: CreateOptions | None = None
-    ) -> CreateAnswer: ...
+    ) -> CreateResponse: ...
 
     async def start(self, ref: str, private_env: Sequence[str] = ()) -> None: ...
 
@@ -91,20 +91,20 @@ class Command(msgspec.Struct, frozen=True):
 
 
 class Listener(Protocol):
-    """Hears of a command; see `telling.Teller`."""
+    """Hears of a command; see `telling.Reporter`."""
 
     def note(self, text: str) -> None: ...
 
     def output(self, data: bytes, *, stderr: bool) -> None: ...
 
-    async def room(self) -> None: ...
+    async def drain(self) -> None: ...
 
 
 class _Output:
     """Takes the process's output as an attached client does."""
 
-    def __init__(self, teller: Listener) -> None:
-        self._teller = teller
+    def __init__(self, reporter: Listener) -> None:
+        self._reporter = reporter
         self._never = asyncio.Event()
         self.last = b""
 
@@ -115,8 +115,8 @@ class _Output:
     async def write(self, data: bytes) -> None:
         """Send one frame. If the client does not read, the command has to wait, so that memory use stays limited."""
         self.last = data[_FRAME_HEAD:]
-        self._teller.output(self.last, stderr=data[0] == STDERR)
-        await self._teller.room()
+        self._reporter.output(self.last, stderr=data[0] == STDERR)
+        await self._reporter.drain()
 
     async def write_eof(self) -> None:
         return
@@ -139,7 +139,7 @@ class Runner:
         self._hidden = hidden
 
     @contextlib.asynccontextmanager
-    async def run(self, image: str, command: Command, teller: Listener) -> AsyncIterator[tuple[str, Path]]:
+    async def run(self, image: str, command: Command, reporter: Listener) -> AsyncIterator[tuple[str, Path]]:
         """Run a command to the end; the container's id and changes, for the length of a block.
 
         Raises: CommandFailed, and the errors of creating and starting a container.
@@ -162,13 +162,13 @@ class Runner:
         keep = False
         removing = f"Removing intermediate container {short_id(container)}\n"
         try:
-            teller.note(f" ---> Running in {short_id(container)}\n")
-            output = _Output(teller)
+            reporter.note(f" ---> Running in {short_id(container)}\n")
+            output = _Output(reporter)
             code = await self._attached(container, command.private_env, output)
             if code:
                 keep = not request.force_remove
                 if not keep:
-                    teller.note(removing)
+                    reporter.note(removing)
                 error = CommandFailed(command.words, code)
                 error.unknown_program = _NO_PROGRAM in output.last
                 raise error
@@ -179,7 +179,7 @@ class Runner:
                 with contextlib.suppress(NotFound):
                     await self._containers.remove(container, force=True, volumes=True)
         if not keep:
-            teller.note(removing)
+            reporter.note(removing)
 
     async def _attached(self, container: str, private_env: Sequence[str], receiver: _Output) -> int:
         session = await self._containers.attach(container, AttachOptions(stream=True, stdout=True, stderr=True))

@@ -11,10 +11,10 @@ from api.errors import InvalidArgument, NotSupported
 from worker.engine.builder import cachekey
 from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
 from worker.engine.builder.dockerfile.evaluate import Config, script_of
-from worker.engine.builder.dockerfile.mountflags import MountWish, parse_mounts
+from worker.engine.builder.dockerfile.mountflags import MountRequest, parse_mounts
 from worker.engine.builder.dockerfile.parser import Instruction
-from worker.engine.builder.steps.layers import Layering
-from worker.engine.builder.steps.runmounts import Mounting
+from worker.engine.builder.steps.layers import LayerBuilder
+from worker.engine.builder.steps.runmounts import RunMounts
 from worker.engine.builder.steps.runner import Command, CommandFailed
 from worker.engine.images.platforms import HOST
 
@@ -23,7 +23,7 @@ SANDBOX = "buildkitsandbox"
 _HOSTNAME = "BUILDKIT_SANDBOX_HOSTNAME"
 
 
-async def run(layers: Layering, instruction: Instruction) -> None:
+async def run(layers: LayerBuilder, instruction: Instruction) -> None:
     """Run one RUN. Raises CommandFailed, InvalidArgument, NotFound, NotSupported, Upstream."""
     try:
         await _run(layers, instruction)
@@ -37,24 +37,24 @@ async def run(layers: Layering, instruction: Instruction) -> None:
         ) from error
 
 
-async def _run(layers: Layering, instruction: Instruction) -> None:
+async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
     state, job = layers.state, layers.job
     if not state.image:
         raise InvalidArgument("Please provide a source image with `from` prior to run")
     script = script_of(instruction, state.config)
-    wishes = parse_mounts(instruction.many.get("mount", ()), state.config.get("WorkingDir") or "/", state.expand)
+    mounts = parse_mounts(instruction.many.get("mount", ()), state.config.get("WorkingDir") or "/", state.expand)
     network = instruction.flags.get("network", "default")
     if network == "host" and not job.request.host_network:
         raise InvalidArgument("network.host is not allowed: the build needs --allow network.host")
     taken = job.taken
     taken.network |= "none" not in (network, job.request.network_mode)
-    for wish in wishes:
-        ids = {"secret": taken.secrets, "ssh": taken.agents}.get(wish.kind)
+    for mount in mounts:
+        ids = {"secret": taken.secrets, "ssh": taken.agents}.get(mount.kind)
         if ids is not None:
-            ids[wish.id] = wish.required or ids.get(wish.id, False)
+            ids[mount.id] = mount.required or ids.get(mount.id, False)
     env = state.arguments() if job.classic else {**state.args.proxies(), **state.arguments()}
     async with contextlib.AsyncExitStack() as stack:
-        mounting = Mounting(layers, wishes, stack)
+        mounting = RunMounts(layers, mounts, stack)
         flags = await mounting.words()
         if network != "default":
             flags.append(f"--network={network}")
@@ -70,7 +70,7 @@ async def _run(layers: Layering, instruction: Instruction) -> None:
             container_config["Volumes"] = None  # the command runs without volumes
         files = UNKNOWN
         if layers.files.known and not script.file:
-            files = _files(layers, script.command, network, wishes, await mounting.copied())
+            files = _files(layers, script.command, network, mounts, await mounting.copied())
         async with layers.turn(words, container_config, files) as done:
             if done:
                 return
@@ -85,8 +85,10 @@ async def _run(layers: Layering, instruction: Instruction) -> None:
                 volumes=job.classic,
                 hostname=hostname,
             )
-            async with job.runner.run(state.image, command, layers.teller) as (container, upper):
-                await layers.commit(words, container_config, upper=upper, container=container, without=prepared.places)
+            async with job.runner.run(state.image, command, layers.reporter) as (container, upper):
+                await layers.commit(
+                    words, container_config, upper=upper, container=container, without=prepared.mount_points
+                )
 
 
 def _hostname(given: str | None) -> str:
@@ -101,22 +103,26 @@ def _own_command(config: Config) -> list[str]:
     return [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
 
 
-async def foreseen(layers: Layering, instruction: Instruction, origin: Callable[[str], Awaitable[Files]]) -> Files:
+async def foreseen(layers: LayerBuilder, instruction: Instruction, origin: Callable[[str], Awaitable[Files]]) -> Files:
     """The keys of the files after a RUN that is not carried out. `origin`: returns those of stages and images. Raises
     InvalidArgument, NotFound."""
     state = layers.state
     script = script_of(instruction, state.config)
-    wishes = parse_mounts(instruction.many.get("mount", ()), state.config.get("WorkingDir") or "/", state.expand)
+    mounts = parse_mounts(instruction.many.get("mount", ()), state.config.get("WorkingDir") or "/", state.expand)
     if script.file:
         return UNKNOWN
     async with contextlib.AsyncExitStack() as stack:
-        origins = {wish.origin: await origin(wish.origin) for wish in wishes if wish.origin}
-        mounted = await Mounting(layers, wishes, stack).copied(origins)
-        return _files(layers, script.command, instruction.flags.get("network", "default"), wishes, mounted)
+        origins = {mount.origin: await origin(mount.origin) for mount in mounts if mount.origin}
+        mounted = await RunMounts(layers, mounts, stack).copied(origins)
+        return _files(layers, script.command, instruction.flags.get("network", "default"), mounts, mounted)
 
 
 def _files(
-    layers: Layering, words: Sequence[str], network: str, mounts: Sequence[MountWish], mounted: Mapping[str, Copied]
+    layers: LayerBuilder,
+    words: Sequence[str],
+    network: str,
+    mounts: Sequence[MountRequest],
+    mounted: Mapping[str, Copied],
 ) -> Files:
     """The keys of the files after a RUN."""
     state, request = layers.state, layers.job.request

@@ -16,7 +16,7 @@ from worker.engine.files.openat2 import open_directory
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
-class Aside:
+class Staging:
     """The new files of one root. A directory that gets such files must also be changed in the mounted root, so that the
     upper directory contains it. Its times stay as they are then."""
 
@@ -25,14 +25,14 @@ class Aside:
         self.home = home
         self.lent = False
         """Some files have a name elsewhere, too."""
-        self._places: list[str] = []
+        self._paths: list[str] = []
         self._links: list[tuple[str, str]] = []
 
-    def begin(self, place: str) -> str:
+    def begin(self, path: str) -> str:
         """A directory in `home` for new entries of a directory of the root."""
-        name = str(len(self._places))
+        name = str(len(self._paths))
         (self.home / name).mkdir(0o700)
-        self._places.append(place)
+        self._paths.append(path)
         return name
 
     def link(self, first: str, second: str) -> None:
@@ -42,24 +42,24 @@ class Aside:
 
     @property
     def used(self) -> bool:
-        return bool(self._places)
+        return bool(self._paths)
 
     def move_in(self, upper: Path) -> None:
         """Once the root is not mounted. Raises OSError."""
         with _opened(os.open(upper, _DIRECTORY)) as top:
-            for number, place in enumerate(self._places):
+            for number, path in enumerate(self._paths):
                 made = self.home / str(number)
-                with _changed(top, place) as into:
+                with _changed(top, path) as into:
                     for name in os.listdir(made):
                         os.rename(made / name, name, dst_dir_fd=into)
             for first, second in self._links:
                 above, name = posixpath.split(first)
-                place, other = posixpath.split(second)
-                with _opened(open_directory(top, above)) as source, _changed(top, place) as into:
+                path, other = posixpath.split(second)
+                with _opened(open_directory(top, above)) as source, _changed(top, path) as into:
                     with contextlib.suppress(FileNotFoundError):
                         os.unlink(other, dir_fd=into)  # the whiteout that hides the earlier file
                     os.link(name, other, src_dir_fd=source, dst_dir_fd=into, follow_symlinks=False)
-        self._places.clear()
+        self._paths.clear()
 
 
 @contextlib.contextmanager
@@ -71,8 +71,8 @@ def _opened(fd: int) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def _changed(top: int, place: str) -> Iterator[int]:
-    with _opened(open_directory(top, place)) as directory:
+def _changed(top: int, path: str) -> Iterator[int]:
+    with _opened(open_directory(top, path)) as directory:
         info = os.fstat(directory)
         yield directory
         os.utime(directory, ns=(info.st_atime_ns, info.st_mtime_ns))

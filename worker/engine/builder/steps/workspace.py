@@ -15,7 +15,7 @@ import msgspec
 
 from api.errors import Internal
 from base.offload import Pool
-from worker.engine.builder.steps.staging import Aside
+from worker.engine.builder.steps.staging import Staging
 from worker.engine.files.tree import remove_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.syscalls import mounts
@@ -26,7 +26,7 @@ class MountedRoot(msgspec.Struct, frozen=True):
 
     merged: Path
     upper: Path
-    aside: Aside
+    aside: Staging
     """For new entries."""
 
 
@@ -68,10 +68,10 @@ class Workspace:
         """Provide an empty directory in memory for the time of a `with` block. Programs in it can run: a heredoc may be
         a script."""
         async with self.directory() as home:
-            place = home / "merged"
-            await self._disk.run(place.mkdir, 0o700)
-            await self._disk.run(mounts.tmpfs, place, "mode=0700", mounts.MS_NOSUID | mounts.MS_NODEV)
-            yield place
+            path = home / "merged"
+            await self._disk.run(path.mkdir, 0o700)
+            await self._disk.run(mounts.tmpfs, path, "mode=0700", mounts.MS_NOSUID | mounts.MS_NODEV)
+            yield path
 
     async def unmount(self, root: MountedRoot) -> bool:
         """Unmount a root early, so that `root.upper` is a plain directory with all changes. Returns False if the mount
@@ -87,7 +87,7 @@ class Workspace:
 
 
 def _mount(home: Path, layers: list[Path], remap: Remap) -> MountedRoot:
-    root = MountedRoot(home / "merged", home / "upper", Aside(home / "aside"))
+    root = MountedRoot(home / "merged", home / "upper", Staging(home / "aside"))
     empty, work = home / "empty", home / "work"
     for path in (root.merged, root.upper, root.aside.home, work, empty):
         path.mkdir()

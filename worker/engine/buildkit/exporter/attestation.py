@@ -4,46 +4,46 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.types.build import LAYOUT, BuildRequest, Built, Taken
+from api.types.build import LAYOUT, BuildInputs, BuildRequest, Built
 from worker.engine.buildkit.messages import BridgeSolve, ControlSolve, SourceInfo
-from worker.engine.buildkit.provenance import Material, Story, Wishes, provenance
+from worker.engine.buildkit.provenance import BuildMetadata, Material, ProvenanceOptions, provenance
 from worker.engine.images.attestations import package_url
 from worker.engine.images.layout import described_manifest
 from worker.engine.images.model import platform_of
 from worker.engine.images.reference import is_full_id, parse
 from worker.engine.images.store import ImageStore
 
-Asked = ControlSolve | BridgeSolve
+AttestationRequest = ControlSolve | BridgeSolve
 """The messages that begin a build."""
 
 
 async def attested(
     store: ImageStore,
-    wish: Wishes,
+    options: ProvenanceOptions,
     name: str,
-    asked: Asked,
+    parsed: AttestationRequest,
     request: BuildRequest,
     source: SourceInfo | None,
     built: Built,
     times_ns: tuple[int, int],
 ) -> Built:
     """`name`: the client's, of the build. `source`: the Dockerfile. `times_ns`: begin and end."""
-    story = Story(
+    story = BuildMetadata(
         name=name,
-        frontend=asked.frontend,
-        options=asked.options,
-        places=request.places,
+        frontend=parsed.frontend,
+        options=parsed.options,
+        locations=request.locations,
         source=source,
         taken=built.taken,
         images=await _materials(store, built.taken),
         started_ns=times_ns[0],
         finished_ns=times_ns[1],
     )
-    told, images = provenance(wish, story), built.platforms.values() or [built.image]
-    return replace(built, attestations={each: [*built.attestations.get(each, ()), told] for each in images})
+    attestations, images = provenance(options, story), built.platforms.values() or [built.image]
+    return replace(built, attestations={each: [*built.attestations.get(each, ()), attestations] for each in images})
 
 
-async def _materials(store: ImageStore, taken: Taken) -> list[Material]:
+async def _materials(store: ImageStore, taken: BuildInputs) -> list[Material]:
     """The images that a build took by their names, each with the digest of its manifest."""
     index, found = store.index, []
     for name, image in taken.images:

@@ -24,10 +24,10 @@ from worker.engine.buildkit.messages import BytesMessage, CacheEntry, CacheOptio
 from worker.engine.buildkit.progress import Progress, ProgressStep
 from worker.engine.buildkit.session import Session
 from worker.engine.buildkit.session_messages import Packet
-from worker.engine.buildkit.sessionclient import Places, login
+from worker.engine.buildkit.sessionclient import ClientDirectories, login
 from worker.engine.files.tarwriter import Tree, together
 from worker.engine.images import reference as image_reference
-from worker.engine.images.attestationstore import Behind
+from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform
@@ -57,7 +57,7 @@ def check_exporters(exporters: Sequence[Exporter], cache: CacheOptions | None) -
         attributes = exporter.attributes
         if exporter.type not in (*_STORE, *_ARCHIVES, *_FILES):
             raise NotSupported(f"output type={exporter.type} is not offered")
-        if exporter.type in _STORE and _truth(attributes, "push") and not attributes.get("name"):
+        if exporter.type in _STORE and _parse_bool(attributes, "push") and not attributes.get("name"):
             raise InvalidArgument("tag is needed when pushing to registry")
         for reference in _references(attributes):
             if _by_digest(attributes) and reference.tag:
@@ -85,15 +85,20 @@ def check_index(exporters: Sequence[Exporter], what: str) -> None:
             raise NotSupported(f"output oci-mediatypes=false is not offered for {what}")
 
 
-class Exporting:
+class BuildExporter:
     """The outputs of one build."""
 
     def __init__(
-        self, images: ImageService, registries: Registries, places: Places, session: Session, progress: Progress
+        self,
+        images: ImageService,
+        registries: Registries,
+        directories: ClientDirectories,
+        session: Session,
+        progress: Progress,
     ) -> None:
         self._images = images
         self._registries = registries
-        self._places = places
+        self._directories = directories
         self._session = session
         self._progress = progress
 
@@ -131,7 +136,7 @@ class Exporting:
             built,
             image=made[built.image],
             platforms={platform: made[image] for platform, image in built.platforms.items()},
-            attestations={made[image]: told for image, told in built.attestations.items() if image in made},
+            attestations={made[image]: reported for image, reported in built.attestations.items() if image in made},
         )
 
     async def export_cache(self, built: Built, steps: Sequence[MadeStep], entry: CacheEntry) -> dict[str, str]:
@@ -150,10 +155,10 @@ class Exporting:
                     )
                 return {}
             reference = image_reference.parse(entry.attributes["ref"]).tagged()
-            async with self._pushing(reference, "exporting cache to registry") as (auth, told):
-                await CacheExporter(self._registries).to_registry(str(reference), images, auth, told, steps)
+            async with self._pushing(reference, "exporting cache to registry") as (auth, reported):
+                await CacheExporter(self._registries).to_registry(str(reference), images, auth, reported, steps)
         except ShoalError as error:
-            if not _truth(entry.attributes, "ignore-error"):
+            if not _parse_bool(entry.attributes, "ignore-error"):
                 raise
             where = entry.attributes.get("ref") or entry.attributes.get("dest") or "GitHub's cache service"
             self._progress.warn(f"no cache was exported to {where}: {error.message}", (), "", None, 0)
@@ -162,8 +167,8 @@ class Exporting:
     async def _write_cache(self, images: Sequence[str], steps: Sequence[MadeStep], directory: str) -> dict[str, str]:
         """The client adds the manifest to the directory's index."""
         with self._progress.begin("exporting cache to client directory"):
-            shelf = Contents(self._session, directory)
-            made = await CacheExporter(self._registries).to_backend(shelf, images, lambda _message: None, steps)
+            content_store = Contents(self._session, directory)
+            made = await CacheExporter(self._registries).to_backend(content_store, images, lambda _message: None, steps)
         about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
@@ -181,7 +186,7 @@ class Exporting:
             if references
             else {}
         )
-        for reference in references if _truth(attributes, "push") else ():
+        for reference in references if _parse_bool(attributes, "push") else ():
             if _by_digest(attributes):
                 response |= await self._push_by_digest(reference, built)
             elif built.platforms or built.attestations:
@@ -192,26 +197,26 @@ class Exporting:
 
     async def _push(self, reference: Reference) -> str:
         """Push the image; returns the digest of its manifest in the registry."""
-        async with self._pushing(reference) as (auth, told):
+        async with self._pushing(reference) as (auth, reported):
             digest = ""
 
             def note(message: Message) -> None:
                 nonlocal digest
                 digest = (message.get("aux") or {}).get("Digest", digest)
-                told(message)
+                reported(message)
 
             await self._registries.push(str(reference), "", auth, note)
         return digest
 
     async def _push_index(self, reference: Reference) -> dict[str, str]:
-        async with self._pushing(reference) as (auth, told):
-            return _described(await self._registries.push_index(str(reference), auth, told))
+        async with self._pushing(reference) as (auth, reported):
+            return _described(await self._registries.push_index(str(reference), auth, reported))
 
     async def _push_by_digest(self, repository: Reference, built: Built) -> dict[str, str]:
         images = built.platforms or {str(self._platform(built.image).usual): built.image}
-        async with self._pushing(repository) as (auth, told):
-            behind = Behind(images, built.attestations)
-            return _described(await self._registries.push_by_digest(str(repository), behind, auth, told))
+        async with self._pushing(repository) as (auth, reported):
+            behind = TagTarget(images, built.attestations)
+            return _described(await self._registries.push_by_digest(str(repository), behind, auth, reported))
 
     def _platform(self, image: str) -> Platform:
         return platform_of(self._images.store.index.configs[image])
@@ -221,7 +226,7 @@ class Exporting:
         """A step for a push, with the client's login for the registry, and what takes the messages of the push."""
         with self._progress.begin(title or f"pushing {reference} with docker") as step:
 
-            def told(message: Message) -> None:
+            def reported(message: Message) -> None:
                 if message.get("id") and message.get("status"):
                     detail = message.get("progressDetail") or {}
                     done = message["status"] in ("Pushed", "Layer already exists")
@@ -229,29 +234,31 @@ class Exporting:
                         f"pushing layer {message['id']}", detail.get("current", 0), detail.get("total", 0), done=done
                     )
 
-            yield await login(self._session, reference.domain), told
+            yield await login(self._session, reference.domain), reported
 
     async def _fill_layout(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
         """Write the images to a directory of the client, an OCI layout. The client adds the name to its index."""
         references = [str(reference) for reference in _references(attributes)]
-        behind = Behind(built.platforms or {str(self._platform(built.image).usual): built.image}, built.attestations)
-        shelf = Contents(self._session, _LAYOUT, kind="")
-        response = _described(await self._registries.write_images(shelf, behind, references, lambda _message: None))
+        behind = TagTarget(built.platforms or {str(self._platform(built.image).usual): built.image}, built.attestations)
+        content_store = Contents(self._session, _LAYOUT, kind="")
+        response = _described(
+            await self._registries.write_images(content_store, behind, references, lambda _message: None)
+        )
         return response | ({"image.name": ",".join(references)} if references else {})
 
     async def _pieces(self, built: Built, exporter: Exporter) -> AsyncIterator[bytes]:
         if exporter.type in _ARCHIVES:
-            named, platforms, told = _references(exporter.attributes), built.platforms, built.attestations
-            if told and not platforms:
+            named, platforms, reported = _references(exporter.attributes), built.platforms, built.attestations
+            if reported and not platforms:
                 platforms = {str(self._platform(built.image).usual): built.image}
             async for piece in self._images.save(
-                [built.image], layout=True, named=named, platforms=platforms, attestations=told
+                [built.image], layout=True, named=named, platforms=platforms, attestations=reported
             ):
                 yield piece
             return
         async with self._roots(built) as roots:
             pieces = together([Tree(root, name=name) for name, root in sorted(roots.items())])
-            while piece := await to_its_end(self._places.disk.run(next, pieces, b"")):
+            while piece := await to_its_end(self._directories.disk.run(next, pieces, b"")):
                 yield piece
 
     @contextlib.asynccontextmanager
@@ -263,11 +270,11 @@ class Exporting:
             found: dict[str, int] = {}
             for name, each in wanted.items():
                 view = await self._images.store.resolve(each)
-                mounted = await stack.enter_async_context(self._places.workspace.root(view.layers))
+                mounted = await stack.enter_async_context(self._directories.workspace.root(view.layers))
                 found[name] = os.open(mounted.merged, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
                 stack.callback(os.close, found[name])
-                if told := built.attestations.get(each):
-                    await self._places.disk.run(write_statements, found[name], told)
+                if reported := built.attestations.get(each):
+                    await self._directories.disk.run(write_statements, found[name], reported)
             yield found
 
     async def _send_bytes(
@@ -285,7 +292,7 @@ class Exporting:
 
     async def _send_files(self, built: Built, options: Mapping[str, Sequence[str]]) -> None:
         async with self._roots(built) as roots, self._session.call(SEND, Packet, options) as call:
-            await send_directory(call, Sender(roots), self._places.disk)
+            await send_directory(call, Sender(roots), self._directories.disk)
             await call.finish()
 
 
@@ -308,7 +315,7 @@ def _described(pushed: Descriptor) -> dict[str, str]:
 
 def _by_digest(attributes: Mapping[str, str]) -> bool:
     """Whether images are pushed without a tag. They have no other name here, either."""
-    return _truth(attributes, "push") and _truth(attributes, "push-by-digest")
+    return _parse_bool(attributes, "push") and _parse_bool(attributes, "push-by-digest")
 
 
 def _references(attributes: Mapping[str, str]) -> list[Reference]:
@@ -321,5 +328,5 @@ def _references(attributes: Mapping[str, str]) -> list[Reference]:
     return found
 
 
-def _truth(attributes: Mapping[str, str], name: str) -> bool:
+def _parse_bool(attributes: Mapping[str, str], name: str) -> bool:
     return attributes.get(name, "").lower() in ("true", "1")

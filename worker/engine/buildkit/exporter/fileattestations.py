@@ -12,10 +12,10 @@ from worker.engine.files.tree import remove_at
 from worker.engine.images.attestations import Subject, statement
 
 
-def write_statements(root: int, told: Sequence[Attestation]) -> None:
+def write_statements(root: int, attestations: Sequence[Attestation]) -> None:
     """Write each statement into the directory, about all files that are there."""
     subjects = sorted(_files(root), key=lambda subject: subject.name)
-    for each in told:
+    for each in attestations:
         remove_at(root, each.file)  # a file of the image may have this name
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(each.file, flags, 0o600, dir_fd=root), "wb") as file:

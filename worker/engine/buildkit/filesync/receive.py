@@ -56,7 +56,7 @@ class Receiver:
         self._wanted: dict[int, Stat] = {}
         self._open: dict[int, int] = {}
         self._entries = 0
-        self._told_all = False
+        self._listing_complete = False
         self.received = 0
         """Received bytes of file data."""
         self.size = 0
@@ -64,26 +64,26 @@ class Receiver:
 
     @property
     def complete(self) -> bool:
-        return self._told_all and not self._wanted
+        return self._listing_complete and not self._wanted
 
     def take(self, packets: Sequence[Packet]) -> list[int]:
         """Process packets; returns the ids of files to request. Raises InvalidArgument, Upstream, OSError."""
-        asked: list[int] = []
+        requested: list[int] = []
         for packet in packets:
             if packet.type == DATA:
                 self._take_data(packet)
-            elif packet.type == STAT and not self._told_all:
+            elif packet.type == STAT and not self._listing_complete:
                 if packet.stat is None:
-                    self._told_all = True
+                    self._listing_complete = True
                     self._leave(0)
                     _remove_left(self._above[0])
                 elif self._take_entry(packet.stat):
                     self._wanted[self._entries] = packet.stat
-                    asked.append(self._entries)
+                    requested.append(self._entries)
                 self._entries += 1
             elif packet.type == ERR:
                 raise Upstream(f"the client can't send its files: {os.fsdecode(packet.data)}")
-        return asked
+        return requested
 
     def close(self) -> None:
         for above in self._above:
@@ -102,40 +102,40 @@ class Receiver:
         if parents != [above.name for above in self._above[1 : len(parents) + 1]]:
             raise InvalidArgument(f"{entry.path!r} came before its directory")
         self._leave(len(parents))
-        place, kind = self._above[-1], modes.kind_of(entry.mode)
+        parent, kind = self._above[-1], modes.kind_of(entry.mode)
         stays = False
-        if name in place.left:
-            place.left.remove(name)
-            stays = _stays(place.made, name, entry)
+        if name in parent.left:
+            parent.left.remove(name)
+            stays = _stays(parent.made, name, entry)
             if not stays:
-                remove_at(place.made, name)
+                remove_at(parent.made, name)
         try:
             if kind == modes.DIRECTORY:
-                self._enter(place, name, entry, stays=stays)
+                self._enter(parent, name, entry, stays=stays)
             elif kind == modes.LINK:
-                os.symlink(entry.linkname, name, dir_fd=place.made)
-                os.utime(name, ns=(entry.modified_ns,) * 2, dir_fd=place.made, follow_symlinks=False)
+                os.symlink(entry.linkname, name, dir_fd=parent.made)
+                os.utime(name, ns=(entry.modified_ns,) * 2, dir_fd=parent.made, follow_symlinks=False)
             elif kind:
-                _make_special(place.made, name, entry)
+                _make_special(parent.made, name, entry)
             elif entry.linkname:
-                self._link(place, name, entry)
+                self._link(parent, name, entry)
             else:
                 self._count(entry)
-                return not stays and self._begin_file(place, name, entry)
+                return not stays and self._begin_file(parent, name, entry)
         except FileExistsError:
             raise InvalidArgument(f"{entry.path!r} came twice") from None
         return False
 
-    def _enter(self, place: _Above, name: str, entry: Stat, *, stays: bool) -> None:
+    def _enter(self, parent: _Above, name: str, entry: Stat, *, stays: bool) -> None:
         if len(self._above) > DEPTH_MAX:
             raise InvalidArgument(f"more than {DEPTH_MAX} directories inside each other: {entry.path[:200]!r}")
         if not stays:
-            os.mkdir(name, 0o700, dir_fd=place.made)
-        made = os.open(name, _DIRECTORY, dir_fd=place.made)
+            os.mkdir(name, 0o700, dir_fd=parent.made)
+        made = os.open(name, _DIRECTORY, dir_fd=parent.made)
         before = -1
-        if place.before >= 0:
+        if parent.before >= 0:
             try:
-                before = os.open(name, _DIRECTORY, dir_fd=place.before)
+                before = os.open(name, _DIRECTORY, dir_fd=parent.before)
             except OSError:
                 before = -1  # none, or something else
         self._above.append(_Above(name, made, before, entry.modified_ns, set(os.listdir(made)) if stays else set()))
@@ -149,14 +149,14 @@ class Receiver:
             os.utime(above.made, ns=(above.modified_ns, above.modified_ns))
             _close(above)
 
-    def _link(self, place: _Above, name: str, entry: Stat) -> None:
+    def _link(self, parent: _Above, name: str, entry: Stat) -> None:
         """Make a hard link to a file that was received before."""
         *parents, first = _components(entry.linkname)
         directory = open_in_root(self._root, "/".join(parents), _DIRECTORY)
         try:
             if not stat.S_ISREG(os.stat(first, dir_fd=directory, follow_symlinks=False).st_mode):
                 raise InvalidArgument(f"{entry.path!r} is a link to what is no file")
-            os.link(first, name, src_dir_fd=directory, dst_dir_fd=place.made, follow_symlinks=False)
+            os.link(first, name, src_dir_fd=directory, dst_dir_fd=parent.made, follow_symlinks=False)
         except FileNotFoundError:
             raise InvalidArgument(f"{entry.path!r} is a link to a file that did not come") from None
         finally:
@@ -167,16 +167,16 @@ class Receiver:
         if self.size > limits.UNPACKED_MAX:
             raise InvalidArgument(f"a build context can't have more than {limits.UNPACKED_MAX} bytes")
 
-    def _begin_file(self, place: _Above, name: str, entry: Stat) -> bool:
-        if place.before >= 0 and _unchanged(place.before, name, entry):
+    def _begin_file(self, parent: _Above, name: str, entry: Stat) -> bool:
+        if parent.before >= 0 and _unchanged(parent.before, name, entry):
             try:
-                os.link(name, name, src_dir_fd=place.before, dst_dir_fd=place.made, follow_symlinks=False)
+                os.link(name, name, src_dir_fd=parent.before, dst_dir_fd=parent.made, follow_symlinks=False)
                 return False
             except FileExistsError:
                 raise
             except OSError:
                 pass  # the file has the highest possible number of links
-        fd = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=place.made)
+        fd = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=parent.made)
         try:
             _finish(fd, entry)
         finally:

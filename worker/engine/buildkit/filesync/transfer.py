@@ -29,8 +29,10 @@ class Packets(Protocol):
     async def send(self, *packets: Packet) -> None: ...
 
 
-async def receive_directory(stream: Packets, receiver: Receiver, disk: Pool, told: Callable[[int], None]) -> None:
-    """Receive a directory and request the needed files. `told` is called with the number of received bytes.
+async def receive_directory(
+    stream: Packets, receiver: Receiver, disk: Pool, on_progress: Callable[[int], None]
+) -> None:
+    """Receive a directory and request the needed files. `on_progress` is called with the number of received bytes.
 
     Raises: InvalidArgument, Upstream, Internal (the disk).
     """
@@ -50,7 +52,7 @@ async def receive_directory(stream: Packets, receiver: Receiver, disk: Pool, tol
                 # Packets that arrive meanwhile are processed together: a thread for each small file would take most of
                 # the time.
                 wanted.put_nowait(await to_its_end(disk.run(_take, receiver, packets)))
-                told(receiver.received)
+                on_progress(receiver.received)
             asking.cancel()
         await stream.send(Packet(type=FIN))
         while await stream.receive():
@@ -75,16 +77,16 @@ async def send_directory(stream: Packets, sender: Sender, disk: Pool) -> None:
 
     Raises: Upstream, Internal (the disk).
     """
-    asked: asyncio.Queue[int] = asyncio.Queue()
+    requested: asyncio.Queue[int] = asyncio.Queue()
 
-    async def tell() -> None:
+    async def report() -> None:
         while entries := await to_its_end(disk.run(sender.entries)):
             await stream.send(*(Packet(stat=entry) for entry in entries))
         await stream.send(Packet())
 
-    async def answer() -> None:
+    async def respond() -> None:
         while True:
-            each = await asked.get()
+            each = await requested.get()
             with sender.open(each) as file:
                 while data := await to_its_end(disk.run(file.read, sender.CHUNK)):
                     await stream.send(Packet(type=DATA, id=each, data=data))
@@ -94,7 +96,7 @@ async def send_directory(stream: Packets, sender: Sender, disk: Pool) -> None:
         while packets := await stream.receive():
             for packet in packets:
                 if packet.type == REQ:
-                    asked.put_nowait(packet.id)
+                    requested.put_nowait(packet.id)
                 elif packet.type == ERR:
                     raise Upstream(f"the client can't take the files: {os.fsdecode(packet.data)}")
                 elif packet.type == FIN:
@@ -103,10 +105,10 @@ async def send_directory(stream: Packets, sender: Sender, disk: Pool) -> None:
 
     try:
         async with asyncio.TaskGroup() as group:
-            telling = group.create_task(tell(), name="diffcopy-tell")
-            answering = group.create_task(answer(), name="diffcopy-answer")
+            reporting = group.create_task(report(), name="diffcopy-tell")
+            answering = group.create_task(respond(), name="diffcopy-answer")
             await listen()
-            telling.cancel()
+            reporting.cancel()
             answering.cancel()
         await stream.send(Packet(type=FIN))
     except BaseExceptionGroup as errors:

@@ -24,7 +24,7 @@ from worker.engine.buildkit.filesync.receive import Receiver
 
 KEPT_MAX = 32
 KEPT_BYTES_MAX = 10 << 30
-PATIENCE_S = 10.0
+TIMEOUT_S = 10.0
 """Time to wait for another build that receives the same directory. Afterwards the build receives its own copy."""
 
 Receive = Callable[[Receiver], Awaitable[None]]
@@ -70,7 +70,7 @@ class Trees:
         first and uses its files."""
         turn = self._turns.of(key)
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await turn.acquire()
         except TimeoutError:
             return await self._new(None, receive)

@@ -16,12 +16,12 @@ from worker.engine.buildkit.messages import SourceInfo
 _VERSION = b"1.0.0"
 
 
-def check(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
+def check(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """The warnings as metadata of a result. Raises BuildFailed for an invalid Dockerfile."""
     try:
         parsed = parse(decoded(source.data, comment=b"#"))
-        checks = checks_of(parsed, asked.build_args)
-        stages = plan(parsed, asked.target, asked.labels).stages
+        checks = checks_of(parsed, request.build_args)
+        stages = plan(parsed, request.target, request.labels).stages
         findings = [found for found in lint(parsed, stages) if checks.wants(found.rule)]
     except BadLine as error:
         raise BuildFailed(error.message, error.line, error.last) from error

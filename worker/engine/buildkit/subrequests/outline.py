@@ -27,7 +27,7 @@ _VERSION = b"1.0.0"
 Entry = dict[str, Any]
 
 
-def targets(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
+def targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """All stages that can be built. Raises BuildFailed for an invalid Dockerfile."""
     text, todo = _read(source)
     found: list[Entry] = []
@@ -40,20 +40,20 @@ def targets(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
             "base": start.args[0],
             "platform": start.flags.get("platform", ""),
         }
-        found.append({**_known(about), "location": _place(start)})
+        found.append({**_known(about), "location": _location(start)})
     rows = [
         (" ".join(filter(None, [each.get("name", ""), "(default)" * ("default" in each)])), each.get("description", ""))
         for each in found
     ]
-    return _answer({"targets": found}, source, _table(("TARGET", "DESCRIPTION"), rows))
+    return _response({"targets": found}, source, _table(("TARGET", "DESCRIPTION"), rows))
 
 
-def outline(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
+def outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """The build arguments, secrets and ssh agents that the target takes. Raises the errors of `targets`, and
     InvalidArgument for an unknown target."""
-    text, todo = _read(source, asked.target)
+    text, todo = _read(source, request.target)
     own = automatic(HOST, HOST, "")
-    arguments = BuildArguments(asked.build_args, own)
+    arguments = BuildArguments(request.build_args, own)
     declare_arguments(arguments, todo)
     found: dict[str, dict[str, Entry]] = {"args": {}, "secrets": {}, "ssh": {}}
     for stage in stages_for(todo, todo.stages[-1], arguments.meta()):
@@ -63,9 +63,9 @@ def outline(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
                 name, equals, default = word.partition("=")
                 value = state.expand(default) if equals else arguments.meta().get(name)
                 if name not in own:
-                    value = asked.build_args.get(name) or value
+                    value = request.build_args.get(name) or value
                     about: Entry = {"name": name, "description": _comment(text, step.line, name), "value": value}
-                    found["args"][name] = {**_known(about), "location": _place(step)}
+                    found["args"][name] = {**_known(about), "location": _location(step)}
                 evaluate(replace(step, args=(word,)), state)
             if step.name == "ENV":
                 state.config, _ = evaluate(step, state)
@@ -73,7 +73,7 @@ def outline(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
                 if mount.kind in ("secret", "ssh"):
                     about = {"name": mount.id or "default", "required": mount.required}
                     group = found["ssh" if mount.kind == "ssh" else "secrets"]
-                    group[str(about["name"])] = {**_known(about), "location": _place(step)}
+                    group[str(about["name"])] = {**_known(about), "location": _location(step)}
     last = todo.stages[-1]
     result: Entry = _known({"name": last.name, "description": _comment(text, last.start.line, last.name)})
     shown = "".join(f"{key}: {result[word]}\n" for key, word in (("TARGET", "name"), ("DESCRIPTION", "description"))
@@ -88,7 +88,7 @@ def outline(source: SourceInfo, asked: BuildRequest) -> dict[str, bytes]:
             result[kind] = entries
             words = [[each.get(word, "") for word in _KEYS[kind]] for each in entries]
             shown += "\n" + _table(head, [["true" if word is True else word for word in row] for row in words])
-    return _answer(result, source, shown)
+    return _response(result, source, shown)
 
 
 _KEYS = {"args": ("name", "value", "description"), "secrets": ("name", "required"), "ssh": ("name", "required")}
@@ -120,7 +120,7 @@ def _known(about: Entry) -> Entry:
     return {key: value for key, value in about.items() if value}
 
 
-def _place(step: Instruction) -> Entry:
+def _location(step: Instruction) -> Entry:
     return {"ranges": [{"start": {"line": step.line}, "end": {"line": max(step.line, step.last)}}]}
 
 
@@ -132,7 +132,7 @@ def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     )
 
 
-def _answer(result: Entry, source: SourceInfo, text: str) -> dict[str, bytes]:
+def _response(result: Entry, source: SourceInfo, text: str) -> dict[str, bytes]:
     sources = [base64.b64encode(source.data).decode()]
     return {
         "result.json": json.dumps({**result, "sources": sources}, indent=2).encode(),

@@ -53,13 +53,13 @@ class Defaults(msgspec.Struct, frozen=True):
         raise InvalidArgument(f"unknown or invalid runtime name: {name}", once=f"Unknown runtime specified {name}")
 
     def _security(self, host: HostConfig) -> list[str]:
-        asked = host.security_opt or []
+        requested = host.security_opt or []
         added = []
-        if self.no_new_privileges and not _names(asked, "no-new-privileges"):
+        if self.no_new_privileges and not _names(requested, "no-new-privileges"):
             added.append("no-new-privileges")
-        if not host.privileged and not _names(asked, "seccomp"):
+        if not host.privileged and not _names(requested, "seccomp"):
             added += _seccomp(self.seccomp)
-        return [*asked, *added]
+        return [*requested, *added]
 
 
 def _names(options: Sequence[str], name: str) -> bool:

@@ -110,7 +110,7 @@ def check_isolation(host: HostConfig) -> None:
         )
 
 
-def check_ahead(host: HostConfig) -> None:
+def precheck(host: HostConfig) -> None:
     """What dockerd takes, and the start of its container refuses. Raises InvalidArgument."""
     check_cgroup_parent(host.cgroup_parent)
     check_console_size(host.console_size)

@@ -77,10 +77,10 @@ def typed(host: HostConfig) -> list[MountRecord]:
 
 def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[str]:
     """The places of whole volumes that the image fills. Below another mount, the image's files are in nobody's way."""
-    places = [*(mount.destination for mount in mounts), *(host.tmpfs or {})]
-    below = tuple(f"{place.rstrip('/')}/" for place in places)
+    paths = [*(mount.destination for mount in mounts), *(host.tmpfs or {})]
+    below = tuple(f"{path.rstrip('/')}/" for path in paths)
     filled = (mount.destination for mount in mounts if mount.copy_up and not mount.subpath)
-    return [place for place in filled if not place.startswith(below)]
+    return [path for path in filled if not path.startswith(below)]
 
 
 def _inherited(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> list[MountRecord]:
@@ -223,15 +223,15 @@ def _typed_image(mount: Mount, destination: str) -> MountRecord:
 def _typed_tmpfs(mount: Mount, destination: str) -> MountRecord:
     if mount.source:
         raise _wrong(mount, "field Source must not be specified")
-    wish = mount.tmpfs_options
-    if wish is not None and (wish.size_bytes < 0 or not 0 <= wish.mode <= 0o7777):
+    tmpfs = mount.tmpfs_options
+    if tmpfs is not None and (tmpfs.size_bytes < 0 or not 0 <= tmpfs.mode <= 0o7777):
         raise _wrong(mount, "TmpfsOptions: SizeBytes and Mode must be a size and permissions")
     options = ["ro"] if mount.read_only else []
-    if wish is not None and wish.mode:
-        options.append(f"mode={wish.mode:o}")
-    if wish is not None and wish.size_bytes:
-        options.append(f"size={wish.size_bytes}")
-    for option in wish.options if wish is not None else ():
+    if tmpfs is not None and tmpfs.mode:
+        options.append(f"mode={tmpfs.mode:o}")
+    if tmpfs is not None and tmpfs.size_bytes:
+        options.append(f"size={tmpfs.size_bytes}")
+    for option in tmpfs.options if tmpfs is not None else ():
         if not 1 <= len(option) <= 2:
             raise _wrong(mount, "invalid option array length")
         if option[0] not in ("exec", "noexec"):

@@ -52,22 +52,22 @@ def named_apparmor(options: Sequence[str]) -> str:
     return next((value for name, _, value in reversed(pairs) if name == "apparmor"), "")
 
 
-def apparmor_profile(wish: HostConfig, host: Host) -> str:
+def apparmor_profile(host_config: HostConfig, host: Host) -> str:
     """The profile of AppArmor for all processes of a container; `unconfined` is one, too. Empty on a host without
     AppArmor: options that name a profile have no effect there, as with Docker."""
-    named = named_apparmor(wish.security_opt or [])
+    named = named_apparmor(host_config.security_opt or [])
     if not host.apparmor or (named == apparmor.DEFAULT and not host.apparmor_default):
         return ""
-    return named or (apparmor.UNCONFINED if wish.privileged else host.apparmor_default)
+    return named or (apparmor.UNCONFINED if host_config.privileged else host.apparmor_default)
 
 
-def unlabelled(wish: HostConfig) -> list[str] | None:
+def unlabelled(host_config: HostConfig) -> list[str] | None:
     """The options of a container as they are kept: one that shares processes or memory with the host, or is privileged,
     has no label of SELinux, and says so."""
-    options = wish.security_opt or []
+    options = host_config.security_opt or []
     named = any(option.partition("=")[0] == "label" for option in options)
-    if named or not (wish.privileged or "host" in (wish.pid_mode, wish.ipc_mode)):
-        return wish.security_opt
+    if named or not (host_config.privileged or "host" in (host_config.pid_mode, host_config.ipc_mode)):
+        return host_config.security_opt
     return [*options, "label=disable"]
 
 

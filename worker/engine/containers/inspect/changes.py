@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from api.types.container import Change
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.rootfs.inroot import make_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 
@@ -16,25 +16,25 @@ MODIFIED, ADDED, DELETED = 0, 1, 2
 
 
 class Changes:
-    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, rootfs: Rootfs) -> None:
+        self._deps = deps
         self._rootfs = rootfs
 
     async def changes(self, ref: str) -> list[Change]:
         """Changes sorted by path. A directory counts as modified if an entry in it changed."""
         upper = await self.written(ref)
-        image = await self._kit.images.resolve(self._kit.store.get(ref).record.image_id)
-        return await self._kit.disk.run(compare, upper, [*image.layers, self._kit.layout.init])
+        image = await self._deps.images.resolve(self._deps.store.get(ref).record.image_id)
+        return await self._deps.disk.run(compare, upper, [*image.layers, self._deps.layout.init])
 
     async def written(self, ref: str) -> Path:
         """The container's writable layer, with the working directory: dockerd makes this directory with the container,
         and here the first start does."""
-        record = self._kit.store.get(ref).record
+        record = self._deps.store.get(ref).record
         if record.started_ns == 0 and record.config.working_dir not in ("", "/"):
-            image, remap = await self._kit.images.resolve(record.image_id), self._kit.remap_of(record)
+            image, remap = await self._deps.images.resolve(record.image_id), self._deps.remap_of(record)
             async with self._rootfs.mounted(record.id, image.layers, remap) as root:
-                await self._kit.disk.run(make_working_directory, record, root, remap)
-        return self._kit.layout.upper(record.id)
+                await self._deps.disk.run(make_working_directory, record, root, remap)
+        return self._deps.layout.upper(record.id)
 
 
 def compare(upper: Path, layers: Sequence[Path]) -> list[Change]:

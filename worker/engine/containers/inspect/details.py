@@ -17,7 +17,7 @@ from api.types.endpoint import EndpointSettings
 from base.clock import rfc3339nano
 from worker.engine.containers.config.links import on_default_bridge, parse_link, shown
 from worker.engine.containers.config.security import apparmor_profile, named_apparmor
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
 from worker.engine.containers.inspect.summaries import health_of, mount_point, port_map
 from worker.engine.containers.model import ContainerRecord
@@ -31,17 +31,17 @@ DRIVER = "overlay2"
 
 
 class Inspector:
-    def __init__(self, kit: Kit, sizes: Sizes) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, sizes: Sizes) -> None:
+        self._deps = deps
         self._sizes = sizes
 
     async def inspect(self, ref: str, size: bool = False) -> ContainerInspect:
         """Raises NotFound."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         record = container.record
-        sandbox = await self._kit.networks.sandbox(record.id) if container.running else None
+        sandbox = await self._deps.networks.sandbox(record.id) if container.running else None
         writable, whole = await self._sizes.of(record) if size else (msgspec.UNSET, msgspec.UNSET)
-        layout = self._kit.layout
+        layout = self._deps.layout
         directory = layout.directory(record.id)
         # The files are made by the first start.
         made = record.started_ns != 0 or container.running
@@ -59,7 +59,7 @@ class Inspector:
             log_path=str(layout.log(record.id)) if to_file else "",
             name=f"/{record.name}",
             restart_count=record.restart_count,
-            app_armor_profile=apparmor_profile(record.host_config, self._kit.host)
+            app_armor_profile=apparmor_profile(record.host_config, self._deps.host)
             if made
             else named_apparmor(record.host_config.security_opt or []),
             driver=DRIVER,
@@ -77,7 +77,7 @@ class Inspector:
             size_root_fs=whole,
             mounts=[mount_point(mount) for mount in record.mounts],
             config=record.config,
-            network_settings=network_settings(record, sandbox, seen_networks(record, sandbox, self._kit.networks)),
+            network_settings=network_settings(record, sandbox, seen_networks(record, sandbox, self._deps.networks)),
         )
 
     def _host_config(self, record: ContainerRecord) -> HostConfig:
@@ -88,14 +88,14 @@ class Inspector:
             masked, readonly = host.masked_paths, host.readonly_paths
             host = msgspec.structs.replace(
                 host,
-                masked_paths=[*MASKED_PATHS, *self._kit.host.masked] if masked is None else masked,
+                masked_paths=[*MASKED_PATHS, *self._deps.host.masked] if masked is None else masked,
                 readonly_paths=list(READONLY_PATHS) if readonly is None else readonly,
             )
         if not host.links:
             return host
         if not on_default_bridge(host):  # other networks have their own
             return msgspec.structs.replace(host, links=None)
-        found = {name: self._kit.store.find(name) for name, _ in map(parse_link, host.links)}
+        found = {name: self._deps.store.find(name) for name, _ in map(parse_link, host.links)}
         names = {name: other.record.name for name, other in found.items() if other is not None}
         return msgspec.structs.replace(host, links=shown(host.links, record.name, names))
 

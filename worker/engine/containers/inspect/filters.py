@@ -10,7 +10,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.container import Port
-from api.wire.filters import invalid, matches_labels, matches_text, truth
+from api.wire.filters import boolean_filter, invalid, matches_labels, matches_text
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import LIVE, Status
 
@@ -51,7 +51,7 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> None:
             raise InvalidArgument(
                 f"unrecognized filter value for health: {value}", once=f"Invalid filter 'health={value}'"
             )
-    truth(filters, "is-task")
+    boolean_filter(filters, "is-task")
     for name in ("publish", "expose"):
         _ports(name, filters.get(name, ()))
 
@@ -112,8 +112,8 @@ def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
         case "label":
             return matches_labels(values, labels)
         case "volume":
-            places = {place for mount in record.mounts for place in (mount.name or mount.source, mount.destination)}
-            return not places.isdisjoint(values)
+            paths = {path for mount in record.mounts for path in (mount.name or mount.source, mount.destination)}
+            return not paths.isdisjoint(values)
         case "network":
             return any(_names(value, candidate.networks) for value in values)
         case "health":
@@ -121,7 +121,7 @@ def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
         case "isolation":
             return "default" in values
         case "is-task":
-            return ("com.docker.swarm.task.id" in labels) is truth({name: values}, name)
+            return ("com.docker.swarm.task.id" in labels) is boolean_filter({name: values}, name)
     return True
 
 
@@ -148,4 +148,4 @@ def _ports(name: str, values: Sequence[str]) -> list[PortRange]:
 
 
 def _among(wanted: Sequence[PortRange], number: int, protocol: str) -> bool:
-    return any(wish.protocol == protocol and wish.first <= number <= wish.last for wish in wanted)
+    return any(requested.protocol == protocol and requested.first <= number <= requested.last for requested in wanted)

@@ -10,7 +10,7 @@ import msgspec
 from api.errors import InvalidArgument, NotFound
 from api.types.container import ContainerSummary
 from worker.engine.containers.config.links import on_default_bridge, parse_link
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
 from worker.engine.containers.inspect import filters as rules
 from worker.engine.containers.inspect.summaries import Summaries, health_of, ports_of
@@ -20,10 +20,10 @@ from worker.engine.interfaces import Sandbox
 
 
 class Lister:
-    def __init__(self, kit: Kit, sizes: Sizes) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, sizes: Sizes) -> None:
+        self._deps = deps
         self._sizes = sizes
-        self._summaries = Summaries(kit)
+        self._summaries = Summaries(deps)
 
     async def list(
         self,
@@ -54,10 +54,10 @@ class Lister:
         found: list[ContainerSummary] = []
         images: dict[str, set[str]] = {}
         linked = self._linked_names()
-        for container in self._kit.store.all():
+        for container in self._deps.store.all():
             if (not stopped_too and not container.live) or (container.record.hidden and not hidden_too):
                 continue
-            sandbox = await self._kit.networks.sandbox(container.id) if container.running else None
+            sandbox = await self._deps.networks.sandbox(container.id) if container.running else None
             candidate = rules.Candidate(
                 container.record,
                 self._network_names(container.record, sandbox) if "network" in filters else set(),
@@ -83,16 +83,16 @@ class Lister:
     def _linked_names(self) -> Mapping[str, Sequence[str]]:
         """`/parent/alias` for each link on the default bridge, by the id of the container that the link leads to."""
         found: defaultdict[str, set[str]] = defaultdict(set)
-        for container in self._kit.store.all():
+        for container in self._deps.store.all():
             host = container.record.host_config
             for name, alias in map(parse_link, (host.links or ()) if on_default_bridge(host) else ()):
-                if (other := self._kit.store.find(name)) is not None:
+                if (other := self._deps.store.find(name)) is not None:
                     found[other.id].add(f"/{container.record.name}/{alias}")
         return {target: sorted(names) for target, names in found.items()}
 
     def _created(self, references: Sequence[str], *, newest: bool) -> int | None:
         """The tightest creation time among the containers of `since` / `before`."""
-        times = [self._kit.store.get(reference).record.created_ns for reference in references]
+        times = [self._deps.store.get(reference).record.created_ns for reference in references]
         if not times:
             return None
         return max(times) if newest else min(times)
@@ -100,17 +100,17 @@ class Lister:
     async def _ancestors(self, references: Sequence[str]) -> set[str]:
         """The images, and all images built on them. A missing image has no containers."""
         named = {image for reference in references for image in await self._images_of(reference)}
-        used = {container.record.image_id for container in self._kit.store.all()} if named else set()
-        return named | {image for image in used if self._kit.images.stands_on(image, named)}
+        used = {container.record.image_id for container in self._deps.store.all()} if named else set()
+        return named | {image for image in used if self._deps.images.stands_on(image, named)}
 
     async def _images_of(self, reference: str) -> set[str]:
         """`sha256:...`, of each platform; nothing for an unknown name."""
         try:
-            found = await self._kit.images.resolve(reference)
+            found = await self._deps.images.resolve(reference)
         except (NotFound, InvalidArgument):
             return set()
         return {found.id, *found.platforms.values()}
 
     def _network_names(self, record: ContainerRecord, sandbox: Sandbox | None) -> set[str]:
-        endpoints = seen_networks(record, sandbox, self._kit.networks)
+        endpoints = seen_networks(record, sandbox, self._deps.networks)
         return {*endpoints, *(endpoint.network_id for endpoint in endpoints.values() if endpoint.network_id)}

@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from api.types.usage import Spent
+from api.types.usage import CounterSample
 from base.clock import rfc3339nano
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.store import Container
 from worker.engine.runtime.cgroups import CGROUPS, Groups, find_groups
 
@@ -35,13 +35,13 @@ _BLKIO = (
 
 
 class Stats:
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
     async def read(self, ref: str, *, stream: bool, once: bool = False) -> AsyncIterator[dict[str, Any]]:
         """A single document, or a document each second until the removal of the container. A stopped container has
         empty numbers."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         return self._documents(container, stream=stream, once=once)
 
     async def _documents(self, container: Container, *, stream: bool, once: bool) -> AsyncIterator[dict[str, Any]]:
@@ -65,7 +65,7 @@ class Stats:
     async def _one(self, container: Container, before: dict[str, Any] | None = None) -> dict[str, Any]:
         pid = container.record.pid if container.running else 0
         document = {
-            "read": rfc3339nano(self._kit.clock.now_ns()),
+            "read": rfc3339nano(self._deps.clock.now_ns()),
             "preread": before["read"] if before else rfc3339nano(0),
             "precpu_stats": before["cpu_stats"] if before else _no_cpu(),
             # Windows' fields, present on Linux too.
@@ -74,7 +74,7 @@ class Stats:
             "id": container.id,
             "name": f"/{container.record.name}",
         }
-        numbers = await self._kit.disk.run(read_numbers, pid) if pid else empty_numbers()
+        numbers = await self._deps.disk.run(read_numbers, pid) if pid else empty_numbers()
         return document | numbers
 
 
@@ -110,7 +110,7 @@ def read_numbers(pid: int) -> dict[str, Any]:
     } | ({"networks": networks} if (networks := parse_net_dev(device_lines)) else {})
 
 
-def read_spent(pid: int) -> Spent | None:
+def read_counters(pid: int) -> CounterSample | None:
     """Processor time and memory of the container with main process `pid`, in a few reads; blocking. None for an ended
     process."""
     try:
@@ -125,7 +125,7 @@ def read_spent(pid: int) -> Spent | None:
     else:
         cpu_ns = _pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
         held, unneeded = _number(memory / "memory.current"), details.get("inactive_file", 0)
-    return Spent(cpu_ns, max(0, held - unneeded))
+    return CounterSample(cpu_ns, max(0, held - unneeded))
 
 
 def parse_net_dev(text: str) -> dict[str, dict[str, int]]:

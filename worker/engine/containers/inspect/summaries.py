@@ -12,7 +12,7 @@ from api.types.container import ContainerSummary, MountPoint, Port, SummaryHostC
 from api.types.endpoint import PortBinding
 from base.clock import NS
 from worker.engine.containers.config.config import command_line
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
 from worker.engine.containers.inspect.status import status_text
 from worker.engine.containers.model import ContainerRecord, MountRecord
@@ -37,8 +37,8 @@ class _Shown(NamedTuple):
 class Summaries:
     """The present summary of each container."""
 
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
         self._known: WeakKeyDictionary[Container, tuple[_Shown, ContainerSummary]] = WeakKeyDictionary()
 
     def of(
@@ -46,8 +46,8 @@ class Summaries:
     ) -> ContainerSummary:
         """`linked`: further names of the container. Callers don't change the answer."""
         record = container.record
-        status = status_text(record, self._kit.clock.now_ns(), health_of(container))
-        shown = _Shown(record, sandbox, self._kit.networks.edition, status, image, linked)
+        status = status_text(record, self._deps.clock.now_ns(), health_of(container))
+        shown = _Shown(record, sandbox, self._deps.networks.edition, status, image, linked)
         known = self._known.get(container)
         if known is None or not known[0].same(shown):
             known = self._known[container] = shown, self._made(shown)
@@ -70,7 +70,7 @@ class Summaries:
                 network_mode=record.host_config.network_mode,
                 annotations=record.host_config.annotations or msgspec.UNSET,
             ),
-            network_settings=SummaryNetworks(networks=seen_networks(record, sandbox, self._kit.networks)),
+            network_settings=SummaryNetworks(networks=seen_networks(record, sandbox, self._deps.networks)),
             mounts=[mount_point(mount) for mount in record.mounts],
         )
 

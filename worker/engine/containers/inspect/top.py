@@ -15,8 +15,8 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from api.errors import InvalidArgument
-from api.types.container import TopAnswer
-from worker.engine.containers.deps import Kit
+from api.types.container import TopResponse
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.states import not_running
 
 DEFAULT_ARGS = "-ef"
@@ -29,12 +29,12 @@ _ARG_START = 45
 
 
 class Top:
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
-    async def top(self, ref: str, ps_args: str = "") -> TopAnswer:
+    async def top(self, ref: str, ps_args: str = "") -> TopResponse:
         """Raises Conflict for a stopped container, InvalidArgument for arguments refused by ps."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if not container.running:
             raise not_running(container.id)
         pids = await self._pids(container.id)
@@ -45,18 +45,18 @@ class Top:
         if arguments == [DEFAULT_ARGS] or binary is None:
             if arguments != [DEFAULT_ARGS]:
                 raise InvalidArgument(f"ps_args: only {DEFAULT_ARGS} works on this host, which has no ps")
-            answer = await self._kit.disk.run(from_proc, pids)
+            response = await self._deps.disk.run(from_proc, pids)
         else:
-            answer = parse_ps(await _ps_of(binary, arguments, pids), pids)
-        self._kit.events.publish("container", "top", container.id, container.attributes())
-        return answer
+            response = parse_ps(await _ps_of(binary, arguments, pids), pids)
+        self._deps.events.publish("container", "top", container.id, container.attributes())
+        return response
 
     async def _pids(self, container_id: str) -> list[int]:
         """The container's processes. Processes of the runtime are waited for until they have become the user's
         programs."""
         deadline = time.monotonic() + BEGIN_S
         while True:
-            pids = await self._kit.runtime.pids(container_id)
+            pids = await self._deps.runtime.pids(container_id)
             if time.monotonic() > deadline or not any(begins(pid, container_id) for pid in pids):
                 return pids
             await asyncio.sleep(0.002)
@@ -106,7 +106,7 @@ async def _run_ps(binary: str, arguments: Sequence[str]) -> str:
     return output.decode(errors="replace")
 
 
-def parse_ps(output: str, pids: Collection[int]) -> TopAnswer:
+def parse_ps(output: str, pids: Collection[int]) -> TopResponse:
     """The lines of these pids, each with the lines of its threads, which have `-` for a pid; the last column takes the
     rest of its line. Raises InvalidArgument without PID."""
     lines = output.splitlines()
@@ -123,10 +123,10 @@ def parse_ps(output: str, pids: Collection[int]) -> TopAnswer:
             wanted = fields[column].isdecimal() and int(fields[column]) in pids
         if wanted:
             rows.append([field.strip() for field in fields])
-    return TopAnswer(titles=titles, processes=rows)
+    return TopResponse(titles=titles, processes=rows)
 
 
-def from_proc(pids: Sequence[int], proc: Path = Path("/proc")) -> TopAnswer:
+def from_proc(pids: Sequence[int], proc: Path = Path("/proc")) -> TopResponse:
     """The columns of `ps -ef`, without running ps."""
     ticks = os.sysconf("SC_CLK_TCK")
     boot = time.time() - float((proc / "uptime").read_text().split()[0])
@@ -136,7 +136,7 @@ def from_proc(pids: Sequence[int], proc: Path = Path("/proc")) -> TopAnswer:
             rows.append(_row(proc / str(pid), ticks, boot))
         except (FileNotFoundError, ProcessLookupError):
             continue  # the process ended meanwhile
-    return TopAnswer(titles=list(TITLES), processes=rows)
+    return TopResponse(titles=list(TITLES), processes=rows)
 
 
 def _row(directory: Path, ticks: int, boot: float) -> list[str]:

@@ -27,9 +27,9 @@ from api.types.container import PathStat
 from base.clock import rfc3339nano
 from base.ids import hex_id
 from base.offload import Pool
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.io.viewaccess import ViewAccess
-from worker.engine.containers.lifecycle.populate import Filler
+from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.model import ContainerRecord, MountRecord
 from worker.engine.containers.rootfs.inroot import make_directories, make_working_directory, read_text
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -61,10 +61,10 @@ _GO_KINDS = {
 class Archiver:
     """HEAD, GET and PUT /containers/{id}/archive."""
 
-    def __init__(self, kit: Kit, rootfs: Rootfs, filler: Filler) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, rootfs: Rootfs, populator: VolumePopulator) -> None:
+        self._deps = deps
         self._rootfs = rootfs
-        self._filler = filler
+        self._populator = populator
         self._pool = Pool("archive", THREADS)
 
     def close(self) -> None:
@@ -72,26 +72,26 @@ class Archiver:
 
     async def stat(self, ref: str, path: str) -> PathStat:
         """The entry at `path`. Raises NotFound, InvalidArgument (a file in place of an asserted directory)."""
-        place = Place.parse(path)
-        container = self._kit.store.get(ref)
+        archive_path = ArchivePath.parse(path)
+        container = self._deps.store.get(ref)
         async with self._view(container) as access:
-            return await access.run(_look, access.view.root, place, ref)
+            return await access.run(_look, access.view.root, archive_path, ref)
 
     async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
         """The entry at `path`, and a tar of it. Raises as `stat`."""
-        place = Place.parse(path)
-        container = self._kit.store.get(ref)
+        archive_path = ArchivePath.parse(path)
+        container = self._deps.store.get(ref)
         async with contextlib.AsyncExitStack() as stack:
             access = await stack.enter_async_context(self._view(container))
             view = access.view
-            found = await access.run(_look, view.root, place, ref)
-            with _translated(place, ref):  # the container may go away meanwhile
-                start = await access.run(_real, view.root, place)
-                tar = Tree(view.root, start, place.name, ids=self._kit.remap_of(container.record).ids).pieces()
+            found = await access.run(_look, view.root, archive_path, ref)
+            with _translated(archive_path, ref):  # the container may go away meanwhile
+                start = await access.run(_real, view.root, archive_path)
+                tar = Tree(view.root, start, archive_path.name, ids=self._deps.remap_of(container.record).ids).pieces()
                 access.on_close(tar.close)
                 first = await access.run(next, tar)
             pieces = self._pieces(access, first, tar, stack.pop_all())
-        self._kit.events.publish("container", "archive-path", container.id, container.attributes())
+        self._deps.events.publish("container", "archive-path", container.id, container.attributes())
         await anext(pieces)  # the view is the generator's from here on, however early the client leaves
         return found, pieces
 
@@ -115,20 +115,22 @@ class Archiver:
 
         Raises: NotFound, InvalidArgument (no directory, a bad archive), Forbidden (read-only).
         """
-        place = Place.parse(path)
-        container = self._kit.store.get(ref)
+        archive_path = ArchivePath.parse(path)
+        container = self._deps.store.get(ref)
         source = _Body(body)
         async with self._view(container) as access:
             try:
-                await access.run(self._unpack, access.view, place, container.record, ref, source, keep_kinds, as_user)
+                await access.run(
+                    self._unpack, access.view, archive_path, container.record, ref, source, keep_kinds, as_user
+                )
             finally:
                 source.over = True
-        self._kit.events.publish("container", "extract-to-dir", container.id, container.attributes())
+        self._deps.events.publish("container", "extract-to-dir", container.id, container.attributes())
 
     def _unpack(
         self,
         view: View,
-        place: Place,
+        archive_path: ArchivePath,
         record: ContainerRecord,
         called: str,
         source: _Body,
@@ -136,9 +138,9 @@ class Archiver:
         as_user: bool,
     ) -> None:
         root = view.root
-        directory = _open_target(root, place, called)
+        directory = _open_target(root, archive_path, called)
         try:
-            mount = _mount_of(place, record)
+            mount = _mount_of(archive_path, record)
             closed_tmpfs = mount is not None and mount.type == "tmpfs" and not mount.rw  # the view has no tmpfs
             if closed_tmpfs or os.fstatvfs(directory).f_flag & os.ST_RDONLY:
                 what = "container rootfs" if mount is None else "mounted volume"
@@ -150,13 +152,13 @@ class Archiver:
             here = Path(f"/proc/self/fd/{root}")
             passwd, group = read_text(here, "/etc/passwd"), read_text(here, "/etc/group")
             owner = users.owner(record.config.user, passwd, group)
-        remap = self._kit.remap_of(record)
+        remap = self._deps.remap_of(record)
         options = ExtractOptions(
             keep_kinds=keep_kinds,
             owner=owner,
             ids=remap.ids,
             busy=view.mounted,
-            below=place.path or ".",
+            below=archive_path.path or ".",
             may_fill=True,
         )
         with io.BufferedReader(source, FETCH_BYTES) as reader, remap.acting():
@@ -167,24 +169,24 @@ class Archiver:
     @contextlib.asynccontextmanager
     async def _view(self, container: Container) -> AsyncIterator[ViewAccess]:
         """The container's file system, for the length of a block."""
-        kit, record = self._kit, container.record
-        image = await kit.images.resolve(record.image_id)
+        deps, record = self._deps, container.record
+        image = await deps.images.resolve(record.image_id)
         holder = f"{record.id}:archive-{hex_id()[:12]}"
         async with contextlib.AsyncExitStack() as stack:
-            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, kit.remap_of(record)))
+            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, deps.remap_of(record)))
             sources: dict[str, Path] = {}
             user_paths: list[Path] = []
             for mount in record.mounts:
                 if mount.type == "volume":
-                    whole = await kit.volumes.mount(mount.name, holder, mount.told())
-                    stack.push_async_callback(kit.volumes.unmount, mount.name, holder)
+                    whole = await deps.volumes.mount(mount.name, holder, mount.event_attributes())
+                    stack.push_async_callback(deps.volumes.unmount, mount.name, holder)
                     user_paths.append(whole)
-                    part = kit.subpaths.mounted(whole, mount.subpath)
+                    part = deps.subpaths.mounted(whole, mount.subpath)
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "image":
-                    layers = (await kit.images.resolve(mount.source)).layers
-                    whole = await stack.enter_async_context(kit.subpaths.image(layers, kit.remap_of(record)))
-                    part = kit.subpaths.mounted(whole, mount.subpath)
+                    layers = (await deps.images.resolve(mount.source)).layers
+                    whole = await stack.enter_async_context(deps.subpaths.image(layers, deps.remap_of(record)))
+                    part = deps.subpaths.mounted(whole, mount.subpath)
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "bind":
                     sources[mount.destination] = Path(mount.source)
@@ -192,7 +194,7 @@ class Archiver:
             for path in user_paths:
                 await pathcalls.probe(path)
             async with container.lock:
-                await self._filler.fill(container)
+                await self._populator.fill(container)
             opening = partial(self._open, container.record, root, sources)
             if user_paths:
                 view = await pathcalls.run(", ".join(map(str, user_paths)), opening, undo=View.close)
@@ -203,9 +205,9 @@ class Archiver:
             yield access
 
     def _open(self, record: ContainerRecord, root: Path, sources: dict[str, Path]) -> View:
-        remap = self._kit.remap_of(record)
+        remap = self._deps.remap_of(record)
         make_working_directory(record, root, remap)
-        directory = self._kit.layout.directory(record.id)
+        directory = self._deps.layout.directory(record.id)
         grafts = [
             Graft(f"/etc/{name}", remap.seen(directory / name), readonly=record.host_config.readonly_rootfs)
             for name in _NETWORK_FILES
@@ -221,7 +223,7 @@ class Archiver:
         return open_view(root, grafts, readonly=record.host_config.readonly_rootfs)
 
 
-class Place(msgspec.Struct, frozen=True):
+class ArchivePath(msgspec.Struct, frozen=True):
     """A path of a request: relative to the root, without `.`, `..` and doubled slashes, and the meaning of its end."""
 
     path: str
@@ -230,11 +232,11 @@ class Place(msgspec.Struct, frozen=True):
     """The path ended in `/` or `/.`."""
     contents: bool
     """The path ended in `/.` or `/./`: the directory's contents are meant."""
-    asked: str
+    requested: str
     """As the request has it."""
 
     @classmethod
-    def parse(cls, text: str) -> Place:
+    def parse(cls, text: str) -> ArchivePath:
         """Raises InvalidArgument for an empty path."""
         if not text:
             raise InvalidArgument("bad parameter: path cannot be empty")
@@ -250,20 +252,20 @@ class Place(msgspec.Struct, frozen=True):
         return "." if self.contents else posixpath.basename(self.path) or "/"
 
 
-def _look(root: int, place: Place, called: str) -> PathStat:
-    with _translated(place, called):
-        fd = open_in_root(root, place.path or ".", os.O_PATH | (0 if place.directory else os.O_NOFOLLOW))
+def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
+    with _translated(archive_path, called):
+        fd = open_in_root(root, archive_path.path or ".", os.O_PATH | (0 if archive_path.directory else os.O_NOFOLLOW))
     try:
         info = os.fstat(fd)
-        if place.directory and not stat.S_ISDIR(info.st_mode):
-            raise InvalidArgument(f"not a directory: {place.path}")
+        if archive_path.directory and not stat.S_ISDIR(info.st_mode):
+            raise InvalidArgument(f"not a directory: {archive_path.path}")
         target = ""
         if stat.S_ISLNK(info.st_mode):
-            target = _target(root, place.path, os.readlink("", dir_fd=fd))
+            target = _target(root, archive_path.path, os.readlink("", dir_fd=fd))
     finally:
         os.close(fd)
     return PathStat(
-        name=place.name,
+        name=archive_path.name,
         size=info.st_size,
         mode=go_mode(info.st_mode),
         mtime=rfc3339nano(info.st_mtime_ns),
@@ -271,11 +273,11 @@ def _look(root: int, place: Place, called: str) -> PathStat:
     )
 
 
-def _real(root: int, place: Place) -> str:
+def _real(root: int, archive_path: ArchivePath) -> str:
     """The place, with a link at its end resolved if the path asserts a directory."""
-    if not place.directory:
-        return place.path
-    fd = open_directory(root, place.path or ".")
+    if not archive_path.directory:
+        return archive_path.path
+    fd = open_directory(root, archive_path.path or ".")
     try:
         return os.readlink(f"/proc/self/fd/{fd}").lstrip("/")
     finally:
@@ -294,30 +296,30 @@ def _target(root: int, path: str, link: str) -> str:
         os.close(fd)
 
 
-def _open_target(root: int, place: Place, called: str) -> int:
+def _open_target(root: int, archive_path: ArchivePath, called: str) -> int:
     """The directory to extract into."""
-    with _translated(place, called):
-        fd = open_in_root(root, place.path or ".", os.O_PATH)
+    with _translated(archive_path, called):
+        fd = open_in_root(root, archive_path.path or ".", os.O_PATH)
     if not stat.S_ISDIR(os.fstat(fd).st_mode):
         os.close(fd)
-        raise InvalidArgument(f"extraction point is not a directory: /{place.path}")
+        raise InvalidArgument(f"extraction point is not a directory: /{archive_path.path}")
     return fd
 
 
 @contextlib.contextmanager
-def _translated(place: Place, called: str) -> Iterator[None]:
+def _translated(archive_path: ArchivePath, called: str) -> Iterator[None]:
     """`called`: the client's name for the container."""
     try:
         yield
     except OSError as error:
         if error.errno not in _MISSING:
             raise
-        raise NotFound(f"Could not find the file {place.asked} in container {called}") from None
+        raise NotFound(f"Could not find the file {archive_path.requested} in container {called}") from None
 
 
-def _mount_of(place: Place, record: ContainerRecord) -> MountRecord | None:
+def _mount_of(archive_path: ArchivePath, record: ContainerRecord) -> MountRecord | None:
     """The innermost mount that holds the place."""
-    around = (mount for mount in record.mounts if f"/{place.path}/".startswith(f"{mount.destination}/"))
+    around = (mount for mount in record.mounts if f"/{archive_path.path}/".startswith(f"{mount.destination}/"))
     return max(around, key=lambda mount: len(mount.destination), default=None)
 
 

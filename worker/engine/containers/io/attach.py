@@ -13,9 +13,9 @@ from typing import Any
 from api.errors import Conflict, ShoalError
 from api.types.stream import AttachOptions, LogOptions
 from worker.engine.containers.config.detach import parse_keys
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.io.logs import Logs
-from worker.engine.containers.lifecycle.streamcopy import Connection, Over, Wiring, pump
+from worker.engine.containers.lifecycle.streamcopy import Connection, EndReason, Wiring, pump
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
 from worker.engine.interfaces import LogEnd, Stream
@@ -26,7 +26,7 @@ class AttachSession:
 
     def __init__(
         self,
-        kit: Kit,
+        deps: Deps,
         logs: Logs,
         container: Container,
         options: AttachOptions,
@@ -35,7 +35,7 @@ class AttachSession:
     ) -> None:
         """`quiet`: the end of the log, while no process writes."""
         self._quiet = quiet
-        self._kit = kit
+        self._deps = deps
         self._logs = logs
         self._container = container
         self._options = options
@@ -78,9 +78,9 @@ class AttachSession:
         container = self._container
         run_ended = container.run_ended  # the event of the run behind this stream
         over = await pump(stream, connection, self._wiring)
-        if over is Over.DETACHED:
-            self._kit.events.publish("container", "detach", container.id, container.attributes())
-        elif over is Over.ENDED:
+        if over is EndReason.DETACHED:
+            self._deps.events.publish("container", "detach", container.id, container.attributes())
+        elif over is EndReason.ENDED:
             await run_ended.wait()  # after all output, the client finds the exit code
 
     async def _replay(self, connection: Connection) -> None:
@@ -113,13 +113,13 @@ class AttachSession:
 
 
 class Attacher:
-    def __init__(self, kit: Kit, logs: Logs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, logs: Logs) -> None:
+        self._deps = deps
         self._logs = logs
 
     async def attach(self, ref: str, options: AttachOptions) -> AttachSession:
         """Register a client, who misses nothing from here on. Raises Conflict for a paused container."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if container.record.status is Status.PAUSED:
             raise Conflict(f"Container {container.id} is paused. Unpause the container before attach")
         if container.record.status is Status.RESTARTING:
@@ -132,10 +132,10 @@ class Attacher:
             if container.process is not None:
                 await self._attach_now(container, future)
             else:
-                quiet = _end_of(self._kit.layout.log(container.id))
+                quiet = _end_of(self._deps.layout.log(container.id))
                 container.pending.append(future)
-        self._kit.events.publish("container", "attach", container.id, container.attributes())
-        return AttachSession(self._kit, self._logs, container, options, future, quiet)
+        self._deps.events.publish("container", "attach", container.id, container.attributes())
+        return AttachSession(self._deps, self._logs, container, options, future, quiet)
 
     async def _attach_now(self, container: Container, future: asyncio.Future[Stream]) -> None:
         assert container.process is not None

@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.rootfs.inroot import make_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
@@ -15,24 +15,24 @@ from worker.engine.idmap import SAME, IdMap
 
 
 class Exporter:
-    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, rootfs: Rootfs) -> None:
+        self._deps = deps
         self._rootfs = rootfs
 
     async def export(self, ref: str) -> AsyncIterator[bytes]:
         """The tar in pieces. Raises NotFound before the first of them."""
-        container = self._kit.store.get(ref)
-        image = await self._kit.images.resolve(container.record.image_id)
+        container = self._deps.store.get(ref)
+        image = await self._deps.images.resolve(container.record.image_id)
         return self._pieces(container, list(image.layers))
 
     async def _pieces(self, container: Container, layers: list[Path]) -> AsyncIterator[bytes]:
-        remap = self._kit.remap_of(container.record)
+        remap = self._deps.remap_of(container.record)
         async with self._rootfs.mounted(container.id, layers, remap) as root:
-            await self._kit.disk.run(make_working_directory, container.record, root, remap)
+            await self._deps.disk.run(make_working_directory, container.record, root, remap)
             pieces = tar_tree(root, remap.ids)
-            while piece := await self._kit.disk.run(next, pieces, b""):
+            while piece := await self._deps.disk.run(next, pieces, b""):
                 yield piece
-        self._kit.events.publish("container", "export", container.id, container.attributes())
+        self._deps.events.publish("container", "export", container.id, container.attributes())
 
 
 def tar_tree(root: Path, ids: IdMap = SAME) -> Iterator[bytes]:

@@ -9,7 +9,7 @@ from api.errors import InvalidArgument, NotSupported
 from api.types.stream import LogOptions
 from api.wire.loglines import details_of, dressed
 from api.wire.stdcopy import frame
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.logshipper import about, attributes
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
@@ -23,8 +23,8 @@ PACE_BYTES = 32 * 1024
 
 
 class Logs:
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
     def open(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]:
         """The log as bytes for the wire. Raises NotFound, and NotSupported if the container keeps no log."""
@@ -38,10 +38,10 @@ class Logs:
 
     def attributes(self, ref: str) -> dict[str, str]:
         """The attributes of every line, chosen by the log options `labels`, `env` and `tag`."""
-        return _attributes(self._kit.store.get(ref).record)
+        return _attributes(self._deps.store.get(ref).record)
 
     def _readable(self, ref: str) -> Container:
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if not readable(container.record.host_config.log_config):
             raise NotSupported("configured logging driver does not support reading")
         return container
@@ -83,10 +83,10 @@ class Logs:
     ) -> AsyncGenerator[list[LogLine], None]:
         streams = [name for name, shown in (("stdout", options.stdout), ("stderr", options.stderr)) if shown]
         return read_logs(
-            self._kit.layout.log(container.id),
+            self._deps.layout.log(container.id),
             Selection(options.since_ns, options.until_ns, options.tail, frozenset(streams)),
-            follow=Follow(over, self._kit.directories) if follow else None,
-            pool=self._kit.disk,
+            follow=Follow(over, self._deps.directories) if follow else None,
+            pool=self._deps.disk,
             end=(end.inode, end.size) if end is not None else None,
             pace=pace,
         )

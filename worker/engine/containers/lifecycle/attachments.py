@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.errors import Forbidden, InvalidArgument, NotFound
 from api.types.endpoint import EndpointSettings
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import networks_of
 from worker.engine.containers.lifecycle.namespaces import network_request
 from worker.engine.containers.model import ContainerRecord
@@ -24,21 +24,21 @@ SHARED = "container sharing network namespace with another container or host can
 
 
 class Attachments:
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings | None) -> None:
         """A container that does not run and has this network keeps it as it is. Raises InvalidArgument for a container
         in the network of the host or of another container, and Forbidden if it runs on this network already."""
-        container = self._kit.store.get(ref)
-        wish = settings or EndpointSettings()
+        container = self._deps.store.get(ref)
+        endpoint_settings = settings or EndpointSettings()
         async with container.lock:
             record = container.record
             mode = record.host_config.network_mode
             if mode.startswith("container:"):
                 raise InvalidArgument(SHARED)
-            endpoints = {**record.endpoints, network: wish}
-            await self._check(msgspec.structs.replace(record, endpoints=endpoints), network, wish)
+            endpoints = {**record.endpoints, network: endpoint_settings}
+            await self._check(msgspec.structs.replace(record, endpoints=endpoints), network, endpoint_settings)
             present = networks_of(record, None)
             if network in present:
                 if not container.running:
@@ -46,27 +46,27 @@ class Attachments:
                 raise Forbidden(f"endpoint with name {record.name} already exists in network {network}")
             _check_kinds(network, present, mode)
             if container.running:
-                await self._kit.networks.connect(record.id, network, wish)
-            await self._kit.store.save(container, endpoints=endpoints)
+                await self._deps.networks.connect(record.id, network, endpoint_settings)
+            await self._deps.store.save(container, endpoints=endpoints)
 
-    async def _check(self, record: ContainerRecord, network: str, wish: EndpointSettings) -> None:
+    async def _check(self, record: ContainerRecord, network: str, settings: EndpointSettings) -> None:
         """Whether the network can have a container with these settings. The container's other networks may be gone, and
         its ports are checked already."""
-        request = network_request(self._kit, record, checking=True)
-        asked = replace(request, mode=network, endpoints={network: wish}, ports={}, exposed=[])
+        request = network_request(self._deps, record, checking=True)
+        requested = replace(request, mode=network, endpoints={network: settings}, ports={}, exposed=[])
         try:
-            await self._kit.networks.check(asked)
+            await self._deps.networks.check(requested)
         except InvalidArgument as error:
             words = error.message.removeprefix(f"invalid config for network {network}: ")
             raise InvalidArgument(words, once=error.once) from None
 
     async def disconnect(self, ref: str, network: str, *, force: bool = False) -> None:
         """A stopped container can also leave a network that is gone. Raises NotFound if it is not on the network."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             record = container.record
             if container.running:
-                await self._kit.networks.disconnect(record.id, network, force=force)
+                await self._deps.networks.disconnect(record.id, network, force=force)
             elif network not in networks_of(record, None):
                 where = f"container {record.id} is not connected to"
                 raise NotFound(f"{where} the network {network}", once=f"{where} network {network}")
@@ -76,11 +76,11 @@ class Attachments:
         """For a container that ran while the daemon was away. A crash may have come between the change of the network
         and the change of the record, or, in a rename, the other way round."""
         record = container.record
-        await self._kit.networks.rename(record.id, record.name)
+        await self._deps.networks.rename(record.id, record.name)
         mode = record.host_config.network_mode
         if mode == "host" or mode.startswith("container:") or (mode == "none" and not record.left_mode):
             return
-        sandbox = await self._kit.networks.sandbox(record.id)
+        sandbox = await self._deps.networks.sandbox(record.id)
         if sandbox is None or any(label.startswith(SWARM_LABELS) for label in record.config.labels or {}):
             return
         if set(sandbox.endpoints) != set(networks_of(record, None)):
@@ -90,10 +90,10 @@ class Attachments:
     async def _keep(self, container: Container, names: set[str]) -> None:
         """Record exactly these networks for the container."""
         record, mode = container.record, container.record.host_config.network_mode
-        endpoints = {name: wish for name, wish in networks_of(record, None).items() if name in names}
+        endpoints = {name: settings for name, settings in networks_of(record, None).items() if name in names}
         endpoints |= {name: EndpointSettings() for name in sorted(names - set(endpoints))}
         left = ("bridge" if mode == "default" else mode) not in names
-        await self._kit.store.save(container, endpoints=endpoints, left_mode=left)
+        await self._deps.store.save(container, endpoints=endpoints, left_mode=left)
 
 
 def _check_kinds(network: str, present: Iterable[str], mode: str) -> None:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
-from api.types.container import CreateAnswer, CreateBody, CreateOptions, HostConfig
+from api.types.container import CreateBody, CreateOptions, CreateResponse, HostConfig
 from api.types.endpoint import EndpointSettings
 from base.ids import hex_id, short_id
 from worker.engine.containers.config import mounts
@@ -21,17 +21,17 @@ from worker.engine.containers.config.binds import check_destination, check_over_
 from worker.engine.containers.config.config import check_command, check_own, command_line, merge_config
 from worker.engine.containers.config.conflicts import agree, check_removal
 from worker.engine.containers.config.hostconfig import (
-    check_ahead,
     check_isolation,
     check_options,
     check_realtime,
     normalise,
+    precheck,
     throttled,
 )
 from worker.engine.containers.config.links import check_links, check_target, on_default_bridge, parse_link
 from worker.engine.containers.config.names import check_name
 from worker.engine.containers.config.security import unlabelled
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.namespaces import network_request
 from worker.engine.containers.lifecycle.oci import resources, tmpfs_options
 from worker.engine.containers.lifecycle.sources import check_exists
@@ -51,11 +51,11 @@ log = logging.getLogger(__name__)
 class Creator:
     """POST /containers/create."""
 
-    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, rootfs: Rootfs) -> None:
+        self._deps = deps
         self._rootfs = rootfs
 
-    async def create(self, name: str | None, body: CreateBody, options: CreateOptions | None = None) -> CreateAnswer:
+    async def create(self, name: str | None, body: CreateBody, options: CreateOptions | None = None) -> CreateResponse:
         """Make a container, durable on return. Raises NotFound (image, network), Conflict (name), InvalidArgument and
         NotSupported (fields).
 
@@ -75,7 +75,7 @@ class Creator:
         record = ContainerRecord(
             id=hex_id(),
             name=name or "",
-            created_ns=self._kit.clock.now_ns(),
+            created_ns=self._deps.clock.now_ns(),
             image_id=image.id,
             config=config,
             host_config=host,
@@ -83,65 +83,65 @@ class Creator:
             left_mode=_replaces_mode(endpoints, host.network_mode),
             path="",
             hidden=options.hidden,
-            handed=[check_destination(path) for path in options.handed],
+            secret_paths=[check_destination(path) for path in options.secret_paths],
         )
         await self._check_networks(record)
         check_command(config)
         host = self._joined(host, "ipc_mode", "pid_mode")
-        host.log_config = log_config(host.log_config, self._kit.log_default, self._kit.find_log_plugin)
+        host.log_config = log_config(host.log_config, self._deps.log_default, self._deps.find_log_plugin)
         host.security_opt = unlabelled(host)
         checked = check_name(name) if name else None
-        self._kit.runtime.expect()  # most containers are started at once
-        with self._kit.store.reserve(checked, record.id) as chosen:
+        self._deps.runtime.expect()  # most containers are started at once
+        with self._deps.store.reserve(checked, record.id) as chosen:
             record = msgspec.structs.replace(record, name=chosen, host_config=host)
             return await self._create(record, image, options, warnings)
 
     async def _settings(self, body: CreateBody) -> tuple[HostConfig, list[str]]:
         """The host configuration with all defaults, and warnings in dockerd's order. Raises InvalidArgument for
         settings that can't be, whatever else is on this host."""
-        kit, host = self._kit, body.host_config
+        deps, host = self._deps, body.host_config
         agree(body, host)
         check_isolation(host)
-        check_realtime(host, supported=kit.host.realtime)
+        check_realtime(host, supported=deps.host.realtime)
         check_own(body)
         check_removal(host)
         for mount in mounts.typed(host):
-            if mount.must_exist and await kit.stand_ins.of(mount.source) is None:
+            if mount.must_exist and await deps.docker_paths.of(mount.source) is None:
                 await check_exists(mount)
-        host, warnings = normalise(host, os.sched_getaffinity(0), memory_nodes(), kit.defaults)
-        host.cgroupns_mode = host.cgroupns_mode or ("private" if kit.host.cgroup_version == 2 else "host")
-        if kit.remap.home is not None and host.userns_mode != "host":
+        host, warnings = normalise(host, os.sched_getaffinity(0), memory_nodes(), deps.defaults)
+        host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
+        if deps.remap.home is not None and host.userns_mode != "host":
             _check_remapped(host)
-        asked = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
-        warnings += spec.warnings(replace(resources(host), throttles=asked), kit.host)
+        requested = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
+        warnings += spec.warnings(replace(resources(host), throttles=requested), deps.host)
         if host.port_bindings and host.network_mode == "host":
             warnings.append("Published ports are discarded when using host network mode")
         return host, warnings
 
     async def _image(self, name: str, platform: str, warnings: list[str]) -> ImageView:
-        image = await self._kit.images.resolve(name)
+        image = await self._deps.images.resolve(name)
         if platform and image.platforms:
             suiting = suited(image.platforms, parse_platform(platform))
-            image = await self._kit.images.resolve(suiting) if suiting is not None else image
+            image = await self._deps.images.resolve(suiting) if suiting is not None else image
         _check_platform(name, image, platform, warnings)
         return image
 
     async def _check_networks(self, record: ContainerRecord) -> None:
         try:
-            await self._kit.networks.check(network_request(self._kit, record, checking=True))
+            await self._deps.networks.check(network_request(self._deps, record, checking=True))
         except NotFound:
             # The start reports the missing network. On a 404 here, clients would pull the image.
             log.info("container made for a network that is not there yet container=%s", record.id)
 
     async def _create(
         self, record: ContainerRecord, image: ImageView, options: CreateOptions, warnings: list[str]
-    ) -> CreateAnswer:
-        kit, host, config = self._kit, record.host_config, record.config
+    ) -> CreateResponse:
+        deps, host, config = self._deps, record.host_config, record.config
         check_options(host)
-        wishes = self._wishes(record, options)
+        mount_requests = self._requested_mounts(record, options)
         if check_links(host) and on_default_bridge(host):  # on other networks the embedded DNS finds the name later
             host = msgspec.structs.replace(host, links=[self._linked(link) for link in host.links or ()])
-        check_ahead(host)
+        precheck(host)
         check_files(host.log_config)
         for destination, text in (host.tmpfs or {}).items():
             check_over_proc(check_destination(destination), "")
@@ -154,21 +154,21 @@ class Creator:
         line = command_line(config)
         record = msgspec.structs.replace(record, host_config=host, path=line[0], args=line[1:])
         async with contextlib.AsyncExitStack() as undo:
-            record = msgspec.structs.replace(record, mounts=await self._mounts(wishes, record.id, undo))
+            record = msgspec.structs.replace(record, mounts=await self._mounts(mount_requests, record.id, undo))
             volumes = mounts.filled_from_image(record.mounts, host)
             if volumes or config.working_dir not in ("", "/"):
-                await kit.disk.run(check_directories, [*image.layers, kit.layout.init], config.working_dir, volumes)
+                await deps.disk.run(check_directories, [*image.layers, deps.layout.init], config.working_dir, volumes)
             undo.push_async_callback(self._rootfs.remove, record.id)
             await self._rootfs.create(record.id)
-            undo.push_async_callback(kit.images.release, record.image_id, record.id)
-            await kit.images.hold(record.image_id, record.id, fleeting=record.fleeting)
-            kit.networks.expect(network_request(kit, record, checking=True))
-            container = await kit.store.add(record)
+            undo.push_async_callback(deps.images.release, record.image_id, record.id)
+            await deps.images.hold(record.image_id, record.id, fleeting=record.fleeting)
+            deps.networks.expect(network_request(deps, record, checking=True))
+            container = await deps.store.add(record)
             undo.pop_all()
         if record.hidden:
-            kit.events.mute(record.id)
-        kit.events.publish("container", "create", record.id, container.attributes())
-        return CreateAnswer(id=record.id, warnings=warnings)
+            deps.events.mute(record.id)
+        deps.events.publish("container", "create", record.id, container.attributes())
+        return CreateResponse(id=record.id, warnings=warnings)
 
     def _joined(self, host: HostConfig, *fields: str) -> HostConfig:
         """As the modes of these fields are kept: `container:<name>` by id, so a rename does not break them. Raises
@@ -186,39 +186,39 @@ class Creator:
         outlives the named container. Raises InvalidArgument."""
         name, alias = parse_link(link)
         try:
-            owner = self._kit.store.network_owner(name)
+            owner = self._deps.store.network_owner(name)
         except NotFound as error:
             raise InvalidArgument(f"could not get container for {name}: {error.message}") from None
         check_target(owner.record.host_config)
-        return link if owner is self._kit.store.get(name) else f"{owner.record.name}:{alias}"
+        return link if owner is self._deps.store.get(name) else f"{owner.record.name}:{alias}"
 
     def _other(self, reference: str) -> Container:
         """A container named in the request. Raises InvalidArgument: on a NotFound, clients would pull the image."""
         try:
-            return self._kit.store.get(reference)
+            return self._deps.store.get(reference)
         except NotFound as error:
             raise InvalidArgument(error.message) from None
 
-    def _wishes(self, record: ContainerRecord, options: CreateOptions) -> list[MountRecord]:
+    def _requested_mounts(self, record: ContainerRecord, options: CreateOptions) -> list[MountRecord]:
         return mounts.wanted(
             record.config,
             record.host_config,
             lambda name: self._other(name).record.mounts,
-            data_root=self._kit.layout.data_root,
+            data_root=self._deps.layout.data_root,
             readonly_recursive=options.readonly_recursive,
         )
 
     async def _mounts(
-        self, wishes: Sequence[MountRecord], container_id: str, undo: contextlib.AsyncExitStack
+        self, mounts: Sequence[MountRecord], container_id: str, undo: contextlib.AsyncExitStack
     ) -> list[MountRecord]:
-        return [await self._ensure(mount, container_id, undo) for mount in wishes]
+        return [await self._ensure(mount, container_id, undo) for mount in mounts]
 
     async def _ensure(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
         if mount.type == "image":
             return await self._held(mount, container_id, undo)
         if mount.type != "volume":
             return mount
-        volumes = self._kit.volumes
+        volumes = self._deps.volumes
         view = await volumes.ensure(mount.name, mount.driver, mount.driver_options, mount.labels)
         if view.created:
             undo.push_async_callback(volumes.remove, view.name)
@@ -235,7 +235,7 @@ class Creator:
 
     async def _held(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
         """The mount of an image, which can't be removed before the container. Raises NotFound."""
-        images = self._kit.images
+        images = self._deps.images
         image = await images.resolve(mount.source or mount.name)
         undo.push_async_callback(images.release, image.id, container_id)
         await images.hold(image.id, container_id)
@@ -250,9 +250,9 @@ def _check_platform(name: str, image: ImageView, wanted: str, warnings: list[str
     """An image of another platform is used with a warning, unless the request names a platform. Raises NotFound."""
     own = Platform(image.os, image.architecture or HOST.architecture)
     if wanted:
-        asked = parse_platform(wanted)
-        if (asked.os, asked.architecture) != (own.os, own.architecture):
-            raise NotFound(mismatch(name, asked, own))
+        requested = parse_platform(wanted)
+        if (requested.os, requested.architecture) != (own.os, own.architecture):
+            raise NotFound(mismatch(name, requested, own))
     elif own != HOST:
         warnings.append(
             f"The requested image's platform ({own}) does not match the detected host platform ({HOST}) and no "

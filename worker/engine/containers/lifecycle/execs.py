@@ -14,17 +14,17 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError
-from api.types.exec import ExecAnswer, ExecBody, ExecInspect, ProcessConfig
+from api.types.exec import ExecBody, ExecInspect, ExecResponse, ProcessConfig
 from base.ids import hex_id, with_prefix
 from worker.engine.containers.config.config import as_list, check_console_size, merge_env
 from worker.engine.containers.config.detach import parse_keys
 from worker.engine.containers.config.security import apparmor_profile, check_security
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle import namespaces
 from worker.engine.containers.lifecycle.execfiles import ExecRecord, ExecRecords
 from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_env
 from worker.engine.containers.lifecycle.start import exit_code_of
-from worker.engine.containers.lifecycle.streamcopy import Connection, Over, Wiring, pump
+from worker.engine.containers.lifecycle.streamcopy import Connection, EndReason, Wiring, pump
 from worker.engine.containers.rootfs.inroot import read_text
 from worker.engine.containers.states import Status, not_running
 from worker.engine.containers.store import Container
@@ -105,9 +105,9 @@ class ExecSession:
 
     async def _serve(self, stream: Stream, connection: Connection) -> None:
         over = await pump(stream, connection, self._wiring)
-        if over is Over.DETACHED:
+        if over is EndReason.DETACHED:
             self._execs.publish(self._item, "exec_detach")
-        elif over is Over.ENDED:
+        elif over is EndReason.ENDED:
             await self._execs.settled(self._item)
 
     async def close(self) -> None:
@@ -118,17 +118,17 @@ class ExecSession:
 class Execs:
     """All execs of this daemon."""
 
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
-        self._records = ExecRecords(kit.layout.execs)
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
+        self._records = ExecRecords(deps.layout.execs)
         self._execs: dict[str, Exec] = {}
 
     async def restore(self) -> None:
         """After a restart of the daemon, before ended containers are swept: watch running execs again, and read the
         exit codes of ended execs."""
         orphans = []
-        for record in await self._kit.disk.run(self._records.load):
-            container = self._kit.store.find(record.container_id)
+        for record in await self._deps.disk.run(self._records.load):
+            container = self._deps.store.find(record.container_id)
             if container is None:
                 orphans.append(record.id)
                 continue
@@ -140,12 +140,12 @@ class Execs:
                 if item.started:
                     await self._adopt(item)
             else:  # the daemon may have crashed between saving the exit code and cleaning up
-                await self._kit.runtime.forget_exec(container.id, item.id)
-        await self._kit.disk.run(self._records.remove, orphans)
+                await self._deps.runtime.forget_exec(container.id, item.id)
+        await self._deps.disk.run(self._records.remove, orphans)
 
     async def _adopt(self, item: Exec) -> None:
         try:
-            process = await self._kit.runtime.adopt_exec(item.container.id, item.id)
+            process = await self._deps.runtime.adopt_exec(item.container.id, item.id)
         except (ShoalError, OSError) as error:
             log.error("exec can't be adopted exec=%s error=%s", item.id[:12], error)
             process = None
@@ -154,16 +154,16 @@ class Execs:
             return
         item.process, item.running = process, True
         item.pid = item.pid or process.pid
-        self._kit.owner.spawn(self._watch(item, process), name=f"exec {item.id[:12]}")
+        self._deps.owner.spawn(self._watch(item, process), name=f"exec {item.id[:12]}")
 
     async def _save(self, item: Exec) -> None:
         """Raises Internal."""
         try:
-            await self._kit.disk.run(self._records.save, item.record())
+            await self._deps.disk.run(self._records.save, item.record())
         except OSError as error:
             raise Internal(f"exec {item.id}: {error}") from error
 
-    async def create(self, ref: str, body: ExecBody) -> ExecAnswer:
+    async def create(self, ref: str, body: ExecBody) -> ExecResponse:
         """Prepare an exec; nothing runs yet.
 
         Raises Conflict if the container does not run or is paused, InvalidArgument for a user whom it does not know.
@@ -171,7 +171,7 @@ class Execs:
         command = as_list(body.cmd)
         if not command or not command[0]:
             raise InvalidArgument("No exec command specified")
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         _check_running(container, ref)
         parse_keys(body.detach_keys)
         check_console_size(body.console_size)
@@ -182,9 +182,9 @@ class Execs:
         self._execs[item.id] = item
         container.execs.add(item.id)
         await self._forget_old(container)
-        self._kit.runtime.expect()
-        self.publish(item, f"exec_create: {_told(command)}")
-        return ExecAnswer(id=item.id)
+        self._deps.runtime.expect()
+        self.publish(item, f"exec_create: {_event_text(command)}")
+        return ExecResponse(id=item.id)
 
     def get(self, exec_id: str) -> Exec:
         """By id or unique prefix. Raises NotFound."""
@@ -231,12 +231,14 @@ class Execs:
         """Run the command. Raises the error of a failed start, after keeping the exit code for this error."""
         body = item.body
         io = ProcessIO(tty=body.tty, stdin=attached and body.attach_stdin, stdin_once=True, detached=not attached)
-        io = replace(io, keep_exit=True, owner=self._kit.remap_of(item.container.record).ids.root)
+        io = replace(io, keep_exit=True, owner=self._deps.remap_of(item.container.record).ids.root)
         try:
             settings = await self._settings(item)
             await self._save(item)
-            self.publish(item, f"exec_start: {_told(item.command)}")  # as with dockerd, also if the command can't start
-            running = await self._kit.runtime.exec(item.container.id, item.id, process(settings, self._kit.host), io)
+            self.publish(
+                item, f"exec_start: {_event_text(item.command)}"
+            )  # as with dockerd, also if the command can't start
+            running = await self._deps.runtime.exec(item.container.id, item.id, process(settings, self._deps.host), io)
         except NotFound as error:  # the container has just ended
             raise not_running(item.container.id) from error
         except ShoalError as error:
@@ -248,7 +250,7 @@ class Execs:
             raise failure from error
         item.process, item.pid, item.running = running, running.pid, True
         stream = await running.attach() if attached else None
-        self._kit.owner.spawn(self._watch(item, running), name=f"exec {item.id[:12]}")
+        self._deps.owner.spawn(self._watch(item, running), name=f"exec {item.id[:12]}")
         return stream
 
     async def _not_launched(self, item: Exec, error: ShoalError) -> None:
@@ -262,8 +264,8 @@ class Execs:
         """A command of the engine's own (a health check) with the container's settings; not kept here."""
         item = Exec(hex_id(), container, ExecBody(), command)
         settings = await self._settings(item)
-        io = ProcessIO(owner=self._kit.remap_of(container.record).ids.root)
-        running = await self._kit.runtime.exec(container.id, item.id, process(settings, self._kit.host), io)
+        io = ProcessIO(owner=self._deps.remap_of(container.record).ids.root)
+        running = await self._deps.runtime.exec(container.id, item.id, process(settings, self._deps.host), io)
         return running, await running.attach()
 
     async def _identity(self, container: Container, user: str) -> users.Identity:
@@ -275,21 +277,21 @@ class Execs:
             return read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
 
         over_etc = [mount.source for mount in container.record.mounts if mount.destination in _USER_FILE_MOUNTS]
-        passwd, group = await (pathcalls.run(over_etc[0], read) if over_etc else self._kit.disk.run(read))
+        passwd, group = await (pathcalls.run(over_etc[0], read) if over_etc else self._deps.disk.run(read))
         return users.resolve(user, passwd, group, container.record.host_config.group_add or [])
 
     async def _settings(self, item: Exec) -> ProcessSettings:
         record, body = item.container.record, item.body
-        config, wish = record.config, record.host_config
+        config, host_config = record.config, record.host_config
         identity = await self._identity(item.container, body.user or config.user)
-        env = [*merge_env(config.env or [], await namespaces.link_env(self._kit, record)), *(body.env or [])]
-        security = check_security(wish.security_opt or [])
-        profile = apparmor_profile(wish, self._kit.host)
+        env = [*merge_env(config.env or [], await namespaces.link_env(self._deps, record)), *(body.env or [])]
+        security = check_security(host_config.security_opt or [])
+        profile = apparmor_profile(host_config, self._deps.host)
         if profile:
-            await self._kit.disk.run(apparmor.need, profile)
-        chosen = chosen_capabilities(wish, self._kit.host)
+            await self._deps.disk.run(apparmor.need, profile)
+        chosen = chosen_capabilities(host_config, self._deps.host)
         if body.privileged:
-            chosen = capabilities.choose(privileged=True, bounding=self._kit.host.capabilities)
+            chosen = capabilities.choose(privileged=True, bounding=self._deps.host.capabilities)
         return ProcessSettings(
             args=item.command,
             env=process_env(record, identity, env, tty=body.tty),
@@ -300,8 +302,8 @@ class Execs:
             capabilities=chosen,
             no_new_privileges=security.no_new_privileges,
             apparmor=profile,
-            rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in wish.ulimits or []],
-            oom_score_adj=wish.oom_score_adj or None,
+            rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in host_config.ulimits or []],
+            oom_score_adj=host_config.oom_score_adj or None,
         )
 
     async def _watch(self, item: Exec, running: Process) -> None:
@@ -318,7 +320,7 @@ class Execs:
             await self._save(item)
         except Internal as error:
             log.error("the exit of an exec is kept in memory only exec=%s error=%s", item.id[:12], error.message)
-        await self._kit.runtime.forget_exec(item.container.id, item.id)
+        await self._deps.runtime.forget_exec(item.container.id, item.id)
 
     async def settled(self, item: Exec) -> None:
         """Wait until the exit code can be read: a client may ask for the exit code as soon as the output ends."""
@@ -360,7 +362,7 @@ class Execs:
     def publish(self, item: Exec, action: str, **extra: str) -> None:
         container = item.container
         attributes = container.attributes(execID=item.id, **extra)
-        self._kit.events.publish("container", action, container.id, attributes)
+        self._deps.events.publish("container", action, container.id, attributes)
 
     async def forget(self, container: Container) -> None:
         """Drop the execs of a removed container."""
@@ -376,7 +378,7 @@ class Execs:
     async def _drop(self, ids: list[str]) -> None:
         for exec_id in ids:
             self._execs.pop(exec_id)
-        await self._kit.disk.run(self._records.remove, ids)
+        await self._deps.disk.run(self._records.remove, ids)
 
     async def _forget_old(self, container: Container) -> None:
         finished = [
@@ -385,7 +387,7 @@ class Execs:
         await self._drop([item.id for item in finished[:-FINISHED_KEPT]])
 
 
-def _told(command: list[str]) -> str:
+def _event_text(command: list[str]) -> str:
     """The command's text in events: the program, a space, the arguments."""
     return f"{command[0]} {' '.join(command[1:])}"
 

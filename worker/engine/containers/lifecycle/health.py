@@ -20,8 +20,8 @@ import msgspec
 from api.errors import ShoalError
 from api.types.container import HealthConfig
 from base.clock import NS
-from base.histogram import Durations
-from worker.engine.containers.deps import Kit
+from base.histogram import DurationHistogram
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
@@ -89,10 +89,10 @@ def pause_ns(config: HealthConfig, status: str, age_ns: int) -> int:
 
 
 class HealthChecks:
-    def __init__(self, kit: Kit, execs: Execs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, execs: Execs) -> None:
+        self._deps = deps
         self._execs = execs
-        self.checks = Durations()
+        self.checks = DurationHistogram()
         """All finished checks; `failed` counts checks with a bad result."""
 
     def begin(self, container: Container) -> None:
@@ -106,12 +106,12 @@ class HealthChecks:
             container.health = watch = Watch()
             if before is not None:
                 watch.log = before.log  # why the last run failed is still of interest
-            self._kit.owner.spawn(self._watch(container, watch, config, line), name=f"health {container.id[:12]}")
+            self._deps.owner.spawn(self._watch(container, watch, config, line), name=f"health {container.id[:12]}")
 
     async def _watch(self, container: Container, watch: Watch, config: HealthConfig, line: list[str]) -> None:
         ended = container.run_ended
         while not ended.is_set():
-            age = self._kit.clock.now_ns() - container.record.started_ns
+            age = self._deps.clock.now_ns() - container.record.started_ns
             try:
                 async with asyncio.timeout(pause_ns(config, watch.status, age) / NS):
                     await ended.wait()
@@ -122,9 +122,9 @@ class HealthChecks:
     async def _check(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
     ) -> None:
-        begun = self._kit.clock.now_ns()
+        begun = self._deps.clock.now_ns()
         code, output = await self._probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
-        now = self._kit.clock.now_ns()
+        now = self._deps.clock.now_ns()
         if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _exiting(container.record.pid)):
             # The kernel ends all processes of a container, and lets no more in, before the engine hears of the end.
             with contextlib.suppress(TimeoutError):
@@ -145,7 +145,7 @@ class HealthChecks:
         )
         if watch.status != before:
             action = f"health_status: {watch.status}"
-            self._kit.events.publish("container", action, container.id, container.attributes())
+            self._deps.events.publish("container", action, container.id, container.attributes())
 
     async def _probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
         """(exit code, beginning of the output)."""
@@ -161,8 +161,8 @@ class HealthChecks:
         except TimeoutError:
             _kill(process)
             time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
-            told = f": {_text(output)}" if output else ""
-            return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){told}"
+            text = f": {_text(output)}" if output else ""
+            return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){text}"
         finally:
             await stream.close()
 

@@ -20,12 +20,12 @@ import msgspec
 from api.errors import Internal, InvalidArgument
 from base.clock import rfc3339nano
 from base.supervise import cancel_and_wait
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
 from worker.engine.logs.drivers.connections import Link
 from worker.engine.logs.drivers.driver import Driver
-from worker.engine.logs.drivers.info import About, chosen, tag
+from worker.engine.logs.drivers.info import ContainerInfo, chosen, tag
 from worker.engine.logs.drivers.options import REMOTE, is_remote
 from worker.engine.logs.drivers.plugin import PluginDriver
 from worker.engine.logs.entries import LogLine
@@ -39,11 +39,11 @@ FINISH_S, UNREACHABLE_S = 10.0, 1.0
 lines, shorter if the receiver can't be reached."""
 
 
-class Shipping:
+class LogShipper:
     """The senders of this daemon."""
 
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
         self._shipments: dict[str, tuple[_Shipment, asyncio.Task[None]]] = {}
 
     async def check(self, record: ContainerRecord) -> None:
@@ -67,8 +67,8 @@ class Shipping:
             driver = self._driver(container.record)
         except InvalidArgument:
             return  # the tag is bad: the container never started
-        shipment = _Shipment(self._kit, container, driver)
-        task = self._kit.owner.spawn(self._ship(shipment), name=f"ship {container.id[:12]}")
+        shipment = _Shipment(self._deps, container, driver)
+        task = self._deps.owner.spawn(self._ship(shipment), name=f"ship {container.id[:12]}")
         self._shipments[container.id] = (shipment, task)
 
     def _driver(self, record: ContainerRecord) -> Driver | PluginDriver:
@@ -76,7 +76,7 @@ class Shipping:
         wanted = record.host_config.log_config
         if wanted.type in REMOTE:
             return Driver(wanted.type, wanted.config or {}, about(record))
-        return PluginDriver(wanted.type, about(record), self._kit.plugins)
+        return PluginDriver(wanted.type, about(record), self._deps.plugins)
 
     async def _ship(self, shipment: _Shipment) -> None:
         try:
@@ -103,8 +103,8 @@ class Shipping:
 class _Shipment:
     """Sends the lines of a single container."""
 
-    def __init__(self, kit: Kit, container: Container, driver: Driver | PluginDriver) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, container: Container, driver: Driver | PluginDriver) -> None:
+        self._deps = deps
         self.container = container
         self._driver = driver
         self._link: Link | None = None
@@ -112,27 +112,27 @@ class _Shipment:
 
     async def run(self) -> bool:
         """Send until the container has ended and all lines are sent. False if the container runs again meanwhile."""
-        kit, container = self._kit, self.container
-        reader = LogReader(kit.layout.log(container.id))
-        place = kit.layout.sent(container.id)
-        with kit.directories.watch(kit.layout.directory(container.id)) as changed:
-            return await self._run(reader, place, changed)
+        deps, container = self._deps, self.container
+        reader = LogReader(deps.layout.log(container.id))
+        path = deps.layout.sent(container.id)
+        with deps.directories.watch(deps.layout.directory(container.id)) as changed:
+            return await self._run(reader, path, changed)
 
-    async def _run(self, reader: LogReader, place: Path, changed: asyncio.Event | None) -> bool:
-        kit, container = self._kit, self.container
+    async def _run(self, reader: LogReader, path: Path, changed: asyncio.Event | None) -> bool:
+        deps, container = self._deps, self.container
         try:
-            cursor = await kit.disk.run(_load, place)
-            if cursor is not None and not await kit.disk.run(reader.resume, cursor):
+            cursor = await deps.disk.run(_load, path)
+            if cursor is not None and not await deps.disk.run(reader.resume, cursor):
                 log.warning("log rotated before it was sent, lines are lost container=%s", container.id[:12])
             while True:
                 # Asked before reading, so all lines written before the end are read.
                 over = container.run_ended.is_set()
                 if changed is not None:
                     changed.clear()
-                lines = await kit.disk.run(reader.read)
+                lines = await deps.disk.run(reader.read)
                 if lines:
                     await self._send(lines)
-                    await kit.disk.run(_save, place, reader.cursor())
+                    await deps.disk.run(_save, path, reader.cursor())
                 elif over:
                     if self._link is not None:
                         await self._link.finish()
@@ -151,14 +151,14 @@ class _Shipment:
                     self._link = await self._driver.connect()
                 await self._link.send(messages, acks)
             except OSError as error:
-                self._tell(False, error)
+                self._report(False, error)
                 self._hang_up()
                 await asyncio.sleep(self._driver.retry_s)
             else:
-                self._tell(True)
+                self._report(True)
                 return
 
-    def _tell(self, reachable: bool, error: OSError | None = None) -> None:
+    def _report(self, reachable: bool, error: OSError | None = None) -> None:
         if reachable != self.reachable:
             self.reachable = reachable
             words = "log receiver is back" if reachable else "log receiver can't be reached, lines wait"
@@ -177,11 +177,11 @@ def attributes(record: ContainerRecord) -> dict[str, str]:
     return {**facts.extra, "tag": tag(template, facts)} if template else dict(facts.extra)
 
 
-def about(record: ContainerRecord) -> About:
+def about(record: ContainerRecord) -> ContainerInfo:
     """The container as log drivers know it."""
     config, options = record.config, record.host_config.log_config.config or {}
     labels, env = config.labels or {}, config.env or []
-    return About(
+    return ContainerInfo(
         id=record.id,
         name=record.name,
         image=config.image,

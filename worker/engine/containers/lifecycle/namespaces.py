@@ -8,7 +8,7 @@ from pathlib import Path
 
 from api.errors import Conflict, NotFound
 from worker.engine.containers.config import links
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import networks_of
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.interfaces import NetworkRequest
@@ -17,12 +17,12 @@ _ONCE = {"pid": "container {0} is not running", "ipc": "can't join IPC of contai
 
 
 def network_request(
-    kit: Kit, record: ContainerRecord, *, checking: bool = False, linked: Sequence[links.Linked] = ()
+    deps: Deps, record: ContainerRecord, *, checking: bool = False, linked: Sequence[links.Linked] = ()
 ) -> NetworkRequest:
     """The container's request to the room of networks. Raises Conflict if the container joins the network of a stopped
     container, unless `checking`."""
-    config, wish = record.config, record.host_config
-    mode = "none" if config.network_disabled else wish.network_mode
+    config, host_config = record.config, record.host_config
+    mode = "none" if config.network_disabled else host_config.network_mode
     alone = False
     if record.left_mode and not config.network_disabled:
         left = networks_of(record, None)
@@ -30,7 +30,7 @@ def network_request(
         mode, alone = own if own in left else next(iter(left), ""), not left
     join = None
     if mode.startswith("container:") and not checking:
-        join = Path(namespace(kit, mode, "net"))
+        join = Path(namespace(deps, mode, "net"))
     return NetworkRequest(
         container_id=record.id,
         container_name=record.name,
@@ -40,17 +40,17 @@ def network_request(
         alone=alone,
         join=join,
         endpoints={} if config.network_disabled else record.endpoints,
-        ports={port: bindings for port, bindings in (wish.port_bindings or {}).items() if bindings},
+        ports={port: bindings for port, bindings in (host_config.port_bindings or {}).items() if bindings},
         exposed=sorted(config.exposed_ports or {}),
-        publish_all=wish.publish_all_ports,
-        dns=[server for server in wish.dns or [] if server],
-        dns_search=[domain for domain in wish.dns_search or [] if domain],
-        dns_options=[option for option in wish.dns_options or [] if option],
-        extra_hosts=[*(wish.extra_hosts or []), *map(links.host_entry, linked)],
+        publish_all=host_config.publish_all_ports,
+        dns=[server for server in host_config.dns or [] if server],
+        dns_search=[domain for domain in host_config.dns_search or [] if domain],
+        dns_options=[option for option in host_config.dns_options or [] if option],
+        extra_hosts=[*(host_config.extra_hosts or []), *map(links.host_entry, linked)],
         mac_address=config.mac_address,
-        without_ipv6=without_ipv6(wish.sysctls or {}),
-        directory=kit.layout.directory(record.id),
-        userns=kit.remap_of(record).namespace,
+        without_ipv6=without_ipv6(host_config.sysctls or {}),
+        directory=deps.layout.directory(record.id),
+        userns=deps.remap_of(record).namespace,
     )
 
 
@@ -65,34 +65,34 @@ def without_ipv6(sysctls: Mapping[str, str]) -> bool:
     return any(sysctls.get(f"net.ipv6.conf.{link}.disable_ipv6", "0").strip() != "0" for link in ("all", "lo"))
 
 
-async def linked(kit: Kit, record: ContainerRecord) -> list[links.Linked]:
+async def linked(deps: Deps, record: ContainerRecord) -> list[links.Linked]:
     """The targets of the container's links on the default bridge. Raises Conflict for a target that has stopped or
     gone."""
-    return [await _target(kit, record, name, alias) for name, alias in _links(record)]
+    return [await _target(deps, record, name, alias) for name, alias in _links(record)]
 
 
-async def link_env(kit: Kit, record: ContainerRecord) -> list[str]:
+async def link_env(deps: Deps, record: ContainerRecord) -> list[str]:
     """Variables of the container's links, for a command in it. Links whose target has stopped or gone have none: the
     command can run without them."""
     found: list[str] = []
     for name, alias in _links(record):
         with contextlib.suppress(Conflict, NotFound):
-            found += links.variables(record.name, await _target(kit, record, name, alias))
+            found += links.variables(record.name, await _target(deps, record, name, alias))
     return found
 
 
 def _links(record: ContainerRecord) -> list[tuple[str, str]]:
-    wish = record.host_config
-    linked = links.on_default_bridge(wish) and "bridge" in networks_of(record, None)
-    return [links.parse_link(link) for link in wish.links or ()] if linked else []
+    host_config = record.host_config
+    linked = links.on_default_bridge(host_config) and "bridge" in networks_of(record, None)
+    return [links.parse_link(link) for link in host_config.links or ()] if linked else []
 
 
-async def _target(kit: Kit, record: ContainerRecord, name: str, alias: str) -> links.Linked:
+async def _target(deps: Deps, record: ContainerRecord, name: str, alias: str) -> links.Linked:
     try:
-        other = kit.store.network_owner(name)
+        other = deps.store.network_owner(name)
     except NotFound:  # a 404 would say that the container with the link is not there
         raise _not_running(name, record, alias) from None
-    sandbox = await kit.networks.sandbox(other.id)
+    sandbox = await deps.networks.sandbox(other.id)
     if not other.running:
         raise _not_running(other.record.name, record, alias)
     if "bridge" not in networks_of(other.record, sandbox):
@@ -116,11 +116,11 @@ def _not_running(name: str, record: ContainerRecord, alias: str) -> Conflict:
     return Conflict(f"Cannot link to a non running container: /{name} AS /{record.name}/{alias}")
 
 
-def namespace(kit: Kit, mode: str, kind: str) -> str:
+def namespace(deps: Deps, mode: str, kind: str) -> str:
     """A namespace mode in the runtime's form: "", `host`, or a path."""
     if not mode.startswith("container:"):
         return mode if mode == "host" else ""
-    other = kit.store.get(mode.removeprefix("container:"))
+    other = deps.store.get(mode.removeprefix("container:"))
     if kind == "net":
         if not other.running:
             raise Conflict(

@@ -46,7 +46,7 @@ _TMPFS_FLAGS = frozenset(_TMPFS_FLAGS_TEXT.split())
 _TMPFS_VALUES = frozenset({"mode", "uid", "gid", "nr_inodes", "nr_blocks", "size", "mpol"})
 
 
-class Surroundings(msgspec.Struct, frozen=True):
+class StartInputs(msgspec.Struct, frozen=True):
     """The caller's findings for this run."""
 
     identity: Identity
@@ -72,16 +72,16 @@ class Surroundings(msgspec.Struct, frozen=True):
     """Variables of this run alone. They win over the record's variables."""
     cgroup_parent: str = ""
     """The default parent of cgroups."""
-    handed: Sequence[Mount] = ()
+    secret_paths: Sequence[Mount] = ()
     """Secrets and configs (containers/rootfs/secrets.py)."""
     remap: Remap = NOT_REMAPPED
 
 
-def settings(record: ContainerRecord, layout: Layout, around: Surroundings, host: Host) -> ContainerSettings:
+def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host: Host) -> ContainerSettings:
     """The runtime's settings for a run."""
-    config, wish = record.config, record.host_config
-    security = check_security(wish.security_opt or [])
-    chosen = chosen_capabilities(wish, host)
+    config, host_config = record.config, record.host_config
+    security = check_security(host_config.security_opt or [])
+    chosen = chosen_capabilities(host_config, host)
     env = merge_env(around.private_env, merge_env(config.env or [], around.link_env))
     return ContainerSettings(
         id=record.id,
@@ -91,49 +91,49 @@ def settings(record: ContainerRecord, layout: Layout, around: Surroundings, host
             cwd=config.working_dir or "/",
             user=around.identity.user,
             tty=config.tty,
-            console_size=wish.console_size,
+            console_size=host_config.console_size,
             capabilities=chosen,
             no_new_privileges=security.no_new_privileges,
-            apparmor=apparmor_profile(wish, host),
-            rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in wish.ulimits or []],
-            oom_score_adj=wish.oom_score_adj or None,
+            apparmor=apparmor_profile(host_config, host),
+            rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in host_config.ulimits or []],
+            oom_score_adj=host_config.oom_score_adj or None,
         ),
         rootfs=layout.merged(record.id),
-        readonly_rootfs=wish.readonly_rootfs,
-        privileged=wish.privileged,
+        readonly_rootfs=host_config.readonly_rootfs,
+        privileged=host_config.privileged,
         hostname=config.hostname,
         domainname=config.domainname,
-        mounts=[*mounts(record, around, host), *_init_mount(record, host), *around.handed],
+        mounts=[*mounts(record, around, host), *_init_mount(record, host), *around.secret_paths],
         netns=around.sandbox.netns,
         pid_ns=around.pid_ns,
         ipc_ns=around.ipc_ns,
-        uts_ns="host" if wish.uts_mode == "host" else "",
-        shm_bytes=0 if wish.ipc_mode == "none" else wish.shm_size,
-        resources=replace(resources(wish), throttles=around.throttles),
+        uts_ns="host" if host_config.uts_mode == "host" else "",
+        shm_bytes=0 if host_config.ipc_mode == "none" else host_config.shm_size,
+        resources=replace(resources(host_config), throttles=around.throttles),
         devices=around.devices,
-        device_rules=wish.device_cgroup_rules or (),
-        masked_paths=wish.masked_paths,
-        readonly_paths=wish.readonly_paths,
+        device_rules=host_config.device_cgroup_rules or (),
+        masked_paths=host_config.masked_paths,
+        readonly_paths=host_config.readonly_paths,
         writable_cgroups=security.writable_cgroups,
-        own_cgroups=wish.cgroupns_mode == "private" if wish.cgroupns_mode else None,
-        annotations=wish.annotations or {},
-        sysctls=_sysctls(wish, all_groups=host.all_ids and around.remap.namespace is None),
+        own_cgroups=host_config.cgroupns_mode == "private" if host_config.cgroupns_mode else None,
+        annotations=host_config.annotations or {},
+        sysctls=_sysctls(host_config, all_groups=host.all_ids and around.remap.namespace is None),
         seccomp_profile=oci_seccomp(security.seccomp, chosen),
-        cgroup_parent=wish.cgroup_parent or around.cgroup_parent,
+        cgroup_parent=host_config.cgroup_parent or around.cgroup_parent,
         userns=around.remap.namespace,
         ids=around.remap.ids,
     )
 
 
-def _sysctls(wish: HostConfig, *, all_groups: bool) -> dict[str, str]:
+def _sysctls(host_config: HostConfig, *, all_groups: bool) -> dict[str, str]:
     """The user's, and dockerd's defaults for a network namespace that belongs to the container: all users in the
     container may listen on ports below 1024, and ping. A user namespace lacks some of the groups for the latter."""
     defaults: dict[str, str] = {}
-    if wish.network_mode != "host" and not wish.network_mode.startswith("container:"):
+    if host_config.network_mode != "host" and not host_config.network_mode.startswith("container:"):
         defaults["net.ipv4.ip_unprivileged_port_start"] = "0"
         if all_groups:
             defaults["net.ipv4.ping_group_range"] = "0 2147483647"
-    wanted = defaults | (wish.sysctls or {})
+    wanted = defaults | (host_config.sysctls or {})
     # The links are there already, and those of networks without IPv6 have none: "all" would give it back to them.
     return {name: value for name, value in wanted.items() if name not in _ALL_IPV6 or value.strip() != "0"}
 
@@ -155,12 +155,12 @@ def _init_mount(record: ContainerRecord, host: Host) -> list[Mount]:
     return [Mount(INIT_TARGET, host.init, "bind", ("bind", "ro", "rprivate"))] if _init(record, host) else []
 
 
-def chosen_capabilities(wish: HostConfig, host: Host) -> tuple[str, ...]:
+def chosen_capabilities(host_config: HostConfig, host: Host) -> tuple[str, ...]:
     """Capabilities of the container's main process."""
     return capabilities.choose(
-        privileged=wish.privileged,
-        add=as_list(wish.cap_add) or [],
-        drop=as_list(wish.cap_drop) or [],
+        privileged=host_config.privileged,
+        add=as_list(host_config.cap_add) or [],
+        drop=as_list(host_config.cap_drop) or [],
         bounding=host.capabilities,
     )
 
@@ -197,7 +197,7 @@ def resources(limits: Limits) -> Resources:
     )
 
 
-def mounts(record: ContainerRecord, around: Surroundings, host: Host) -> list[Mount]:
+def mounts(record: ContainerRecord, around: StartInputs, host: Host) -> list[Mount]:
     """Network files, volumes and binds, tmpfs; a user's own mount at a path takes the place of ours."""
     found: dict[str, Mount] = {}
     access = "ro" if record.host_config.readonly_rootfs else "rw"
@@ -243,7 +243,7 @@ def _bind(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Seq
     return Mount(mount.destination, str(source), "bind", options)
 
 
-def _tmpfs(text: str, target: str, around: Surroundings) -> tuple[str, ...]:
+def _tmpfs(text: str, target: str, around: StartInputs) -> tuple[str, ...]:
     """The user's options, and the mode of the directory below unless they name one."""
     wanted = tmpfs_options(text)
     named = any(option.startswith("mode=") for option in wanted)

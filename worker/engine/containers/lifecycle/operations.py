@@ -10,8 +10,8 @@ from api.errors import Conflict, InvalidArgument, NotFound, NotModified, ShoalEr
 from worker.engine.containers.config.links import renamed
 from worker.engine.containers.config.names import check_name
 from worker.engine.containers.config.signals import SIGKILL, SIGTERM, parse_signal
-from worker.engine.containers.deps import Kit
-from worker.engine.containers.lifecycle.supervisor import Runs
+from worker.engine.containers.deps import Deps
+from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import WITH_PROCESS, Status, not_running
 from worker.engine.containers.store import Container
@@ -30,8 +30,8 @@ GONE_KEPT = 1000
 
 
 class Lifecycle:
-    def __init__(self, kit: Kit, runs: Runs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, runs: Supervisor) -> None:
+        self._deps = deps
         self._runs = runs
         self._gone: dict[str, int] = {}
         """Exit codes of containers removed by `--rm`, the latest ones."""
@@ -39,7 +39,7 @@ class Lifecycle:
     async def start(self, ref: str, private_env: Sequence[str] = ()) -> None:
         """Raises NotModified if the container runs already, or waits for its restart. A failure is raised and kept in
         the container's state. `private_env`: variables of the main process, kept in no record."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         container.private_env = private_env
         try:
             await self._start(container)
@@ -60,14 +60,14 @@ class Lifecycle:
     async def _start_afresh(self, container: Container) -> None:
         """A start by a user clears the counts of earlier failures and restarts."""
         if container.record.failures or container.record.restart_count:
-            await self._kit.store.save(container, failures=0, restart_count=0)
+            await self._deps.store.save(container, failures=0, restart_count=0)
         await self._runs.start(container)
 
     async def stop(self, ref: str, timeout_s: int | None = None, signal: str = "") -> None:
         """Send the stop signal (or `signal`), then SIGKILL after `timeout_s`. None stands for the container's own
         timeout, or 10 seconds; a negative timeout means: no SIGKILL. Raises NotModified if the container does not
         run."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             if not container.live:
                 raise NotModified(f"container {container.id} is already stopped")
@@ -76,7 +76,7 @@ class Lifecycle:
             except InvalidArgument as error:
                 raise InvalidArgument(f"cannot stop container: {ref}: {error.message}", once=error.once) from None
             await self._stop(container, timeout_s, signal)
-        self._kit.events.publish("container", "stop", container.id, container.attributes())
+        self._deps.events.publish("container", "stop", container.id, container.attributes())
 
     async def _stop(self, container: Container, timeout_s: int | None, signal: str) -> None:
         number = parse_signal(signal or container.record.config.stop_signal or SIGTERM)
@@ -84,7 +84,7 @@ class Lifecycle:
             await self._runs.call_off(container)
             return
         await self._mark_stopped(container)
-        await self._end(container, number, _patience(container, STOP_TIMEOUT_S) if timeout_s is None else timeout_s)
+        await self._end(container, number, _stop_timeout(container, STOP_TIMEOUT_S) if timeout_s is None else timeout_s)
         # The process may have ended just before the container was marked as stopped, and a restart may be planned.
         await self._runs.call_off(container)
 
@@ -92,14 +92,14 @@ class Lifecycle:
         """Keep restart policies from starting the container again. Without a policy nobody reads the mark, and the end
         of the run takes it to the disk."""
         unread = container.record.host_config.restart_policy.name in ("", "no")
-        await self._kit.store.change(container, lambda _: {"manually_stopped": True}, fleeting=unread)
+        await self._deps.store.change(container, lambda _: {"manually_stopped": True}, fleeting=unread)
 
     async def end_all(self, timeout_s: int) -> None:
         """The host goes down: end all running containers at once, each with its own stop signal. No user stopped them,
         so restart policies start them with the next daemon. `timeout_s`: for containers without a stop timeout."""
         self._runs.final = True
         async with asyncio.TaskGroup() as group:
-            for container in self._kit.store.all():
+            for container in self._deps.store.all():
                 if container.record.status in WITH_PROCESS:
                     group.create_task(self._end_with_host(container, timeout_s), name=f"end {container.id[:12]}")
 
@@ -107,7 +107,7 @@ class Lifecycle:
         try:
             async with container.lock:
                 number = parse_signal(container.record.config.stop_signal or SIGTERM)
-                await self._end(container, number, _patience(container, timeout_s))
+                await self._end(container, number, _stop_timeout(container, timeout_s))
         except ShoalError as error:
             log.error("container does not end with the host container=%s error=%s", container.id[:12], error.message)
 
@@ -126,20 +126,20 @@ class Lifecycle:
         """Send a signal. An ended process is no error. A paused process has to wake to receive the signal; signals that
         may be orders wait until the user wakes the process."""
         try:
-            await self._kit.runtime.kill(container.id, number)
+            await self._deps.runtime.kill(container.id, number)
         except NotFound:
             return
-        self._kit.events.publish("container", "kill", container.id, container.attributes(signal=str(number)))
+        self._deps.events.publish("container", "kill", container.id, container.attributes(signal=str(number)))
         if container.record.status is not Status.PAUSED or not _ends_with(container, number):
             return
         # Told before the process wakes: its end is told after that.
         if number != SIGKILL and await self._move(container, Status.PAUSED, Status.RUNNING):
-            self._kit.events.publish("container", "unpause", container.id, container.attributes())
-        await self._kit.runtime.resume(container.id)
+            self._deps.events.publish("container", "unpause", container.id, container.attributes())
+        await self._deps.runtime.resume(container.id)
 
     async def restart(self, ref: str, timeout_s: int | None = None, signal: str = "") -> None:
         """Stop the container if it runs, then start it."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             if container.record.status in (Status.REMOVING, Status.DEAD):
                 raise Conflict("container is marked for removal and cannot be started")
@@ -149,13 +149,13 @@ class Lifecycle:
                 except InvalidArgument as error:
                     raise InvalidArgument(f"Cannot restart container {ref}: {error.message}", once=error.once) from None
                 await self._stop(container, timeout_s, signal)
-                self._kit.events.publish("container", "stop", container.id, container.attributes())
+                self._deps.events.publish("container", "stop", container.id, container.attributes())
             try:
                 await self._start_afresh(container)
             except ShoalError as error:
                 where = f"Cannot restart container {ref}: "
                 raise type(error)(where + error.message, once=error.once and where + error.once) from error
-        self._kit.events.publish("container", "restart", container.id, container.attributes())
+        self._deps.events.publish("container", "restart", container.id, container.attributes())
 
     async def kill(self, ref: str, signal: str = "") -> None:
         """Send a signal. SIGKILL (the default) also waits for the end. Raises Conflict if the container does not
@@ -168,7 +168,7 @@ class Lifecycle:
             unsupported = f"linux daemon does not support signal {signal}"
             raise _not_killed(ref, InvalidArgument(f"the {unsupported}", once=f"The {unsupported}")) from None
         try:
-            container = self._kit.store.get(ref)
+            container = self._deps.store.get(ref)
         except NotFound as error:
             raise _not_killed(ref, error) from None
         async with container.lock:
@@ -186,30 +186,30 @@ class Lifecycle:
                 await self._signal(container, number)
 
     async def pause(self, ref: str) -> None:
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             if container.record.status is Status.PAUSED:
                 raise Conflict(f"Container {container.id} is already paused")
             if container.record.status is not Status.RUNNING:
                 raise not_running(container.id)
-            await self._kit.runtime.pause(container.id)
+            await self._deps.runtime.pause(container.id)
             if not await self._move(container, Status.RUNNING, Status.PAUSED):
                 raise not_running(container.id)
-        self._kit.events.publish("container", "pause", container.id, container.attributes())
+        self._deps.events.publish("container", "pause", container.id, container.attributes())
 
     async def unpause(self, ref: str) -> None:
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             if container.record.status is not Status.PAUSED:
                 raise Conflict(f"Container {container.id} is not paused")
-            await self._kit.runtime.resume(container.id)
+            await self._deps.runtime.resume(container.id)
             # the process may end at the moment of its wake-up
             await self._move(container, Status.PAUSED, Status.RUNNING)
-        self._kit.events.publish("container", "unpause", container.id, container.attributes())
+        self._deps.events.publish("container", "unpause", container.id, container.attributes())
 
     async def _move(self, container: Container, before: Status, after: Status) -> bool:
         """False if the run has ended meanwhile."""
-        return await self._kit.store.change(
+        return await self._deps.store.change(
             container, lambda record: {"status": after} if record.status is before else None
         )
 
@@ -224,10 +224,10 @@ class Lifecycle:
             condition: `not-running` as `wait`; `next-exit` the end of a run, also of a future run; `removed` the
                 removal of the container.
         """
-        container = self._kit.store.find(ref)
+        container = self._deps.store.find(ref)
         if container is None and ref in self._gone:
             return _at_once(self._gone[ref])
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if condition == "removed":
             return container.removal()
         ending = container.live or not container.settled.is_set()
@@ -246,29 +246,29 @@ class Lifecycle:
         """Raises Conflict if the name is taken, also by the container itself."""
         if not name:
             raise InvalidArgument("Neither old nor new names may be empty")
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         async with container.lock:
             old = container.record.name
             if name.removeprefix("/") == old:
                 raise Conflict("Renaming a container with the same name as its current name")
             try:
-                with self._kit.store.reserve(check_name(f"/{name.removeprefix('/')}"), container.id) as checked:
-                    await self._kit.store.save(container, name=checked)
+                with self._deps.store.reserve(check_name(f"/{name.removeprefix('/')}"), container.id) as checked:
+                    await self._deps.store.save(container, name=checked)
             except (Conflict, InvalidArgument) as error:
                 raise type(error)(f"Error when allocating new name: {error.message}") from None
-            await self._kit.networks.rename(container.id, checked)
-            for other in self._kit.store.all():
-                await self._kit.store.change(other, lambda record: _led_on(record, old, checked))
-        self._kit.events.publish("container", "rename", container.id, container.attributes(oldName=f"/{old}"))
+            await self._deps.networks.rename(container.id, checked)
+            for other in self._deps.store.all():
+                await self._deps.store.change(other, lambda record: _led_on(record, old, checked))
+        self._deps.events.publish("container", "rename", container.id, container.attributes(oldName=f"/{old}"))
 
     async def resize(self, ref: str, height: int, width: int) -> None:
         """Height and width in characters. Raises Conflict if the container does not run."""
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if container.process is None or not container.running:
             raise not_running(container.id)
         await container.process.resize(height, width)
         sizes = {"height": str(height), "width": str(width)}
-        self._kit.events.publish("container", "resize", container.id, container.attributes(**sizes))
+        self._deps.events.publish("container", "resize", container.id, container.attributes(**sizes))
 
 
 def _not_killed(ref: str, error: ShoalError) -> ShoalError:
@@ -288,7 +288,7 @@ def _ends_with(container: Container, number: int) -> bool:
     return not own or number in (SIGKILL, parse_signal(own))
 
 
-def _patience(container: Container, otherwise: int) -> int:
+def _stop_timeout(container: Container, otherwise: int) -> int:
     own = container.record.config.stop_timeout
     return own if isinstance(own, int) else otherwise
 

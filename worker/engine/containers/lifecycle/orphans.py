@@ -9,12 +9,12 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from base.ids import with_prefix
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.files.sizes import tree_bytes
 
 
-class Found(msgspec.Struct, frozen=True):
+class Orphan(msgspec.Struct, frozen=True):
     """An unknown directory, process, or both."""
 
     id: str
@@ -24,22 +24,22 @@ class Found(msgspec.Struct, frozen=True):
     """Size of the container's own files."""
 
 
-class Unknown:
+class Orphans:
     """Filled by the restorer."""
 
-    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, rootfs: Rootfs) -> None:
+        self._deps = deps
         self._rootfs = rootfs
         self.ids: set[str] = set()
 
-    async def list(self) -> Sequence[Found]:
+    async def list(self) -> Sequence[Orphan]:
         """By id."""
-        processes = set(await self._kit.runtime.known()) if self.ids else set()
+        processes = set(await self._deps.runtime.known()) if self.ids else set()
         return [await self._look(each, running=each in processes) for each in sorted(self.ids)]
 
-    async def _look(self, container_id: str, *, running: bool) -> Found:
-        written = await self._kit.disk.run(tree_bytes, [self._kit.layout.upper(container_id)])
-        return Found(container_id, self._kit.layout.directory(container_id), running, written)
+    async def _look(self, container_id: str, *, running: bool) -> Orphan:
+        written = await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(container_id)])
+        return Orphan(container_id, self._deps.layout.directory(container_id), running, written)
 
     def select(self, ids: Collection[str]) -> Sequence[str]:
         """Full ids for ids or prefixes of ids. Raises NotFound, InvalidArgument (ambiguous)."""
@@ -55,7 +55,7 @@ class Unknown:
 
     async def remove(self, container_id: str) -> None:
         """End the process, and remove everything of the container except its volumes."""
-        await self._kit.runtime.delete(container_id)
-        await self._kit.networks.detach(container_id)
+        await self._deps.runtime.delete(container_id)
+        await self._deps.networks.detach(container_id)
         await self._rootfs.remove(container_id)
         self.ids.discard(container_id)

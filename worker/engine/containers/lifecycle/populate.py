@@ -12,7 +12,7 @@ from functools import partial
 
 from api.errors import ShoalError
 from base.ids import hex_id
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.inroot import copy_up
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -23,9 +23,9 @@ from worker.engine.interfaces import FILLING
 log = logging.getLogger(__name__)
 
 
-class Filler:
-    def __init__(self, kit: Kit, rootfs: Rootfs) -> None:
-        self._kit = kit
+class VolumePopulator:
+    def __init__(self, deps: Deps, rootfs: Rootfs) -> None:
+        self._deps = deps
         self._rootfs = rootfs
 
     async def fill(self, container: Container) -> None:
@@ -34,23 +34,23 @@ class Filler:
         waiting = [mount for mount in record.mounts if mount.copy_up]
         if not waiting:
             return
-        kit, holder = self._kit, f"{record.id}{FILLING}{hex_id()[:12]}"
-        image = await kit.images.resolve(record.image_id)
+        deps, holder = self._deps, f"{record.id}{FILLING}{hex_id()[:12]}"
+        image = await deps.images.resolve(record.image_id)
         async with contextlib.AsyncExitStack() as stack:
-            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, kit.remap_of(record)))
+            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, deps.remap_of(record)))
             for mount in waiting:
-                whole = await kit.volumes.mount(mount.name, holder, mount.told())
-                stack.push_async_callback(kit.volumes.unmount, mount.name, holder)
-                part = await stack.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
+                whole = await deps.volumes.mount(mount.name, holder, mount.event_attributes())
+                stack.push_async_callback(deps.volumes.unmount, mount.name, holder)
+                part = await stack.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
                 await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, part))
-        await kit.store.save(container, mounts=[mount.filled() for mount in record.mounts])
+        await deps.store.save(container, mounts=[mount.filled() for mount in record.mounts])
 
     async def fill_earlier(self, record: ContainerRecord) -> None:
         """Before a start: fill the volumes of the container that an earlier one has as well, and has not filled yet."""
         names = {mount.name for mount in record.mounts if mount.type == "volume"}
         earlier = [
             each
-            for each in (self._kit.store.all() if names else ())
+            for each in (self._deps.store.all() if names else ())
             if each.record.created_ns < record.created_ns
             and any(mount.copy_up and mount.name in names for mount in each.record.mounts)
         ]

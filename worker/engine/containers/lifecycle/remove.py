@@ -12,11 +12,11 @@ from api.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from base import faultpoint
 from base.supervise import to_its_end
 from worker.engine.containers.config.links import parse_link
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
-from worker.engine.containers.lifecycle.logshipper import Shipping
+from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.operations import Lifecycle
-from worker.engine.containers.lifecycle.populate import Filler
+from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
@@ -28,11 +28,17 @@ class Remover:
     """DELETE /containers/{id}."""
 
     def __init__(
-        self, kit: Kit, rootfs: Rootfs, lifecycle: Lifecycle, execs: Execs, shipping: Shipping, filler: Filler
+        self,
+        deps: Deps,
+        rootfs: Rootfs,
+        lifecycle: Lifecycle,
+        execs: Execs,
+        log_shipper: LogShipper,
+        populator: VolumePopulator,
     ) -> None:
-        self._kit = kit
-        self._filler = filler
-        self._shipping = shipping
+        self._deps = deps
+        self._populator = populator
+        self._log_shipper = log_shipper
         self._rootfs = rootfs
         self._lifecycle = lifecycle
         self._execs = execs
@@ -44,34 +50,34 @@ class Remover:
         force: bool = False,
         volumes: bool = False,
         link: bool = False,
-        answer: Callable[[], Awaitable[None]] | None = None,
+        respond: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Raises Conflict if the container runs and `force` is not set, or if its removal is under way.
 
-        `volumes` removes its anonymous volumes, too. `answer` is called after the removal and before the destroy event:
+        `volumes` removes its anonymous volumes, too. `respond` is called after the removal and before the destroy event:
         a client that leaves on the event (`docker run --rm` does) would else cut off its own request.
         """
         if link:
             await self._unlink(ref)
-            if answer is not None:
-                await answer()
+            if respond is not None:
+                await respond()
             return
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         if container.record.status is Status.REMOVING:
             raise Conflict(f"removal of container {ref} is already in progress")
         if force and container.live:
             await self._force_down(container)
         async with container.lock:
-            if self._kit.store.find(container.id) is not container:
+            if self._deps.store.find(container.id) is not container:
                 raise NotFound(f"No such container: {ref}")
             self._check_down(container, ref)
             await container.settled.wait()
             if any(mount.copy_up and not mount.anonymous for mount in container.record.mounts):
-                await self._filler.try_to_fill(container)  # the volume stays, and its user counts on the files
+                await self._populator.try_to_fill(container)  # the volume stays, and its user counts on the files
             await to_its_end(self._remove(container, volumes=volumes))  # a container half removed blocks its name
         try:
-            if answer is not None:
-                await answer()
+            if respond is not None:
+                await respond()
         finally:
             self._destroyed(container)
 
@@ -79,7 +85,7 @@ class Remover:
         """Remove an ended container with `--rm`, and its anonymous volumes."""
         record = container.record
         if record.host_config.auto_remove and not container.live and record.status is not Status.REMOVING:
-            self._kit.owner.spawn(self._by_itself(container), name=f"remove {container.id[:12]}")
+            self._deps.owner.spawn(self._by_itself(container), name=f"remove {container.id[:12]}")
 
     async def _by_itself(self, container: Container) -> None:
         self._lifecycle.goes_by_itself(container)
@@ -94,15 +100,15 @@ class Remover:
         """Take the link `container/alias` out of the container's settings. The change counts from the next start on."""
         parent, _, alias = ref.strip("/").rpartition("/")
         if not parent:
-            self._kit.store.get(alias)
+            self._deps.store.get(alias)
             raise InvalidArgument("Conflict, cannot remove the default link name of the container")
-        container = self._kit.store.get(parent)
+        container = self._deps.store.get(parent)
         async with container.lock:
             host = container.record.host_config
             rest = [link for link in host.links or [] if parse_link(link)[1] != alias]
             if len(rest) == len(host.links or []):
                 raise NotFound(f"No such link: {ref}")
-            await self._kit.store.save(container, host_config=msgspec.structs.replace(host, links=rest or None))
+            await self._deps.store.save(container, host_config=msgspec.structs.replace(host, links=rest or None))
 
     async def _force_down(self, container: Container) -> None:
         container.going = True
@@ -128,11 +134,11 @@ class Remover:
         )
 
     async def _remove(self, container: Container, *, volumes: bool) -> None:
-        await self._kit.store.save(container, status=Status.REMOVING, remove_volumes=volumes)
+        await self._deps.store.save(container, status=Status.REMOVING, remove_volumes=volumes)
         try:
             await self._finish(container, volumes=volumes)
         except (ShoalError, OSError) as error:
-            await self._kit.store.save(container, status=Status.DEAD)
+            await self._deps.store.save(container, status=Status.DEAD)
             container.leave(str(error))
             raise
 
@@ -143,39 +149,39 @@ class Remover:
 
     async def _finish(self, container: Container, *, volumes: bool) -> None:
         """Take away everything of a marked container. Every step may be taken twice."""
-        kit, record = self._kit, container.record
+        deps, record = self._deps, container.record
         for future in container.pending:
             if not future.done():
                 future.set_exception(NotFound(f"No such container: {record.id}"))
-        await kit.runtime.delete(record.id)
+        await deps.runtime.delete(record.id)
         faultpoint.reach("removal.process")
-        await self._shipping.finish(record.id)
-        await kit.networks.detach(record.id)
+        await self._log_shipper.finish(record.id)
+        await deps.networks.detach(record.id)
         faultpoint.reach("removal.network")
         for mount in record.mounts:
             if mount.type == "volume":
-                await kit.volumes.release(mount.name, record.id)
+                await deps.volumes.release(mount.name, record.id)
             elif mount.type == "image":
-                await kit.images.release(mount.source, record.id)
+                await deps.images.release(mount.source, record.id)
         if volumes:
             await self._remove_volumes(container)
         faultpoint.reach("removal.volumes")
         await self._rootfs.remove(record.id)
         faultpoint.reach("removal.root")
-        await kit.images.release(record.image_id, record.id)
-        await kit.store.forget(container)
+        await deps.images.release(record.image_id, record.id)
+        await deps.store.forget(container)
         await self._execs.forget(container)
         container.finish()
 
     def _destroyed(self, container: Container) -> None:
-        self._kit.events.publish("container", "destroy", container.id, container.attributes())
-        self._kit.events.unmute(container.id)
+        self._deps.events.publish("container", "destroy", container.id, container.attributes())
+        self._deps.events.unmute(container.id)
 
     async def _remove_volumes(self, container: Container) -> None:
         """Remove the container's anonymous volumes, unless another container uses them."""
         for mount in container.record.mounts:
             if mount.type == "volume" and mount.anonymous:
                 try:
-                    await self._kit.volumes.remove(mount.name)
+                    await self._deps.volumes.remove(mount.name)
                 except (Conflict, NotFound) as error:
                     log.info("volume stays volume=%s reason=%s", mount.name, error.message)

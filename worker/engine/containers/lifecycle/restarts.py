@@ -15,7 +15,7 @@ their number."""
 assert DELAY_MAX_S > FIRST_DELAY_S, "the delay grows"
 
 
-class Again(msgspec.Struct, frozen=True):
+class RestartDecision(msgspec.Struct, frozen=True):
     """Start again after `delay_s`, with this count of failures in the record."""
 
     delay_s: float
@@ -24,7 +24,7 @@ class Again(msgspec.Struct, frozen=True):
 
 def after_exit(
     policy: RestartPolicy, *, exit_code: int, ran_ns: int, failures: int, manually_stopped: bool
-) -> Again | None:
+) -> RestartDecision | None:
     """The consequence of the end of a run.
 
     Args:
@@ -38,7 +38,7 @@ def after_exit(
         return None
     steady = ran_ns >= STEADY_NS
     delay_s = FIRST_DELAY_S if steady else min(DELAY_MAX_S, FIRST_DELAY_S * 2.0 ** min(failures, 16))
-    return Again(delay_s, 1 if steady and not limit else failures + 1)
+    return RestartDecision(delay_s, 1 if steady and not limit else failures + 1)
 
 
 def at_daemon_start(

@@ -16,17 +16,17 @@ import os
 from pathlib import Path
 
 from api.errors import NotFound, ShoalError
-from worker.engine.containers.deps import Kit, Layout
+from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.dockerpaths import SOCKETS
 from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.lifecycle.oci import process_io
-from worker.engine.containers.lifecycle.orphans import Unknown
+from worker.engine.containers.lifecycle.orphans import Orphans
 from worker.engine.containers.lifecycle.remove import Remover
 from worker.engine.containers.lifecycle.restarts import at_daemon_start
-from worker.engine.containers.lifecycle.supervisor import Runs
+from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.rootfs.rootfs import DIRECTORY_MODE, Rootfs
-from worker.engine.containers.rootfs.secrets import Handing
+from worker.engine.containers.rootfs.secrets import SecretMounts
 from worker.engine.containers.states import WITH_PROCESS, Status
 from worker.engine.containers.store import Container
 from worker.engine.interfaces import Exit, Process
@@ -43,19 +43,19 @@ RETURN_S = 5.0
 class Restorer:
     def __init__(
         self,
-        kit: Kit,
+        deps: Deps,
         rootfs: Rootfs,
-        unknown: Unknown,
-        handing: Handing,
-        runs: Runs,
+        unknown: Orphans,
+        secret_mounts: SecretMounts,
+        runs: Supervisor,
         remover: Remover,
         attachments: Attachments,
         execs: Execs,
     ) -> None:
-        self._kit = kit
+        self._deps = deps
         self._execs = execs
         self._rootfs = rootfs
-        self._handing = handing
+        self._secret_mounts = secret_mounts
         self._runs = runs
         self._remover = remover
         self._attachments = attachments
@@ -66,35 +66,35 @@ class Restorer:
 
     async def restore(self) -> None:
         """Everything; restart policies go on in the background."""
-        kit = self._kit
-        kit.layout.containers.mkdir(parents=True, exist_ok=True, mode=DIRECTORY_MODE)
-        kit.layout.bundles.mkdir(parents=True, exist_ok=True, mode=0o700)
-        await self._handing.sweep()
-        await kit.subpaths.sweep()
+        deps = self._deps
+        deps.layout.containers.mkdir(parents=True, exist_ok=True, mode=DIRECTORY_MODE)
+        deps.layout.bundles.mkdir(parents=True, exist_ok=True, mode=0o700)
+        await self._secret_mounts.sweep()
+        await deps.subpaths.sweep()
         await self._rootfs.start_up()
-        await kit.store.load()
-        for container in kit.store.all():
+        await deps.store.load()
+        for container in deps.store.all():
             if container.record.hidden:
-                kit.events.mute(container.id)
+                deps.events.mute(container.id)
         await self._execs.restore()
-        adopted = [(container, await self._adopt(container)) for container in kit.store.all() if container.running]
+        adopted = [(container, await self._adopt(container)) for container in deps.store.all() if container.running]
         alive = [container for container, process in adopted if process is not None]
         running = {container.id for container, process in adopted if process is not None and not process.ended}
         without_files = await self._report_missing_files({container.id for container in alive})
         adopted = [(container, process) for container, process in adopted if container.id not in without_files]
-        self._due = [container for container in kit.store.all() if container.id not in running]
+        self._due = [container for container in deps.store.all() if container.id not in running]
         await self._sweep_runtime({container.id for container in alive})
-        await kit.networks.reconcile([*(container.id for container in alive), *self._unknown.ids])
+        await deps.networks.reconcile([*(container.id for container in alive), *self._unknown.ids])
         await self._sweep_disk()
         await self._let_go()
         for container, process in adopted:
             await self._take_up(container, process)
-        self._kit.owner.spawn(self._renew_sockets(alive), name="renew sockets")
-        for container in kit.store.all():
+        self._deps.owner.spawn(self._renew_sockets(alive), name="renew sockets")
+        for container in deps.store.all():
             if container.record.status in (Status.REMOVING, Status.DEAD) and not container.damaged:
                 await self._finish_removal(container)
         self._apply_policies(without_files)
-        for container in kit.store.all():
+        for container in deps.store.all():
             self._remover.after_end(container)
 
     async def returned(self) -> None:
@@ -118,9 +118,9 @@ class Restorer:
             pass
 
     async def _adopt(self, container: Container) -> Process | None:
-        record, layout = container.record, self._kit.layout
+        record, layout = container.record, self._deps.layout
         try:
-            return await self._kit.runtime.adopt(record.id, process_io(record, layout), layout.exit_file(record.id))
+            return await self._deps.runtime.adopt(record.id, process_io(record, layout), layout.exit_file(record.id))
         except (ShoalError, OSError) as error:
             log.error("container can't be adopted container=%s error=%s", record.id[:12], error)
             return None
@@ -131,24 +131,24 @@ class Restorer:
         A power loss can lose the record of a removal that a full disk refused. But the files may as well be on a disk
         that is not mounted, so nothing is removed, and the next start of the daemon checks again.
         """
-        kit = self._kit
+        deps = self._deps
         ids = [
             container.id
-            for container in kit.store.all()
+            for container in deps.store.all()
             if container.id not in alive
             and not container.damaged
             and container.record.status not in (Status.CREATED, Status.REMOVING, Status.DEAD)
         ]
-        missing = await kit.disk.run(_missing_directories, kit.layout, ids)
+        missing = await deps.disk.run(_missing_directories, deps.layout, ids)
         for container_id, path in missing.items():
-            container = kit.store.get(container_id)
+            container = deps.store.get(container_id)
             log.error("container is not restarted, its files are missing container=%s path=%s", container_id[:12], path)
-            lost = {"exit_code": LOST_EXIT_CODE, "finished_ns": kit.clock.now_ns()} if container.running else {}
+            lost = {"exit_code": LOST_EXIT_CODE, "finished_ns": deps.clock.now_ns()} if container.running else {}
             error = (
                 f"the container's files are missing: {path}. Restore them and start the container, or remove it with "
                 f"docker rm {container.record.name}"
             )
-            await kit.store.save(container, status=Status.EXITED, pid=0, error=error, **lost)
+            await deps.store.save(container, status=Status.EXITED, pid=0, error=error, **lost)
         return set(missing)
 
     async def _take_up(self, container: Container, process: Process | None) -> None:
@@ -160,33 +160,33 @@ class Restorer:
             self._runs.watch(container, process)
             return
         log.warning("container is gone without a trace container=%s", container.id[:12])
-        lost = Exit(LOST_EXIT_CODE, self._kit.clock.now_ns(), error="the container ended while the daemon was away")
+        lost = Exit(LOST_EXIT_CODE, self._deps.clock.now_ns(), error="the container ended while the daemon was away")
         await self._runs.ended(container, lost)
 
     async def _renew_sockets(self, running: list[Container]) -> None:
         """Mount the new API socket in running containers: the socket of the former daemon is dead."""
-        kit = self._kit
+        deps = self._deps
         for container in running:
             for mount in container.record.mounts:
                 if mount.type != "bind" or mount.source not in SOCKETS or container.process is None:
                     continue
                 try:
-                    if socket := await kit.stand_ins.of(mount.source):
-                        pid, place = container.process.pid, mount.destination
-                        await kit.disk.run(share_mount, os.getpid(), pid, str(socket), place, readonly=not mount.rw)
+                    if socket := await deps.docker_paths.of(mount.source):
+                        pid, path = container.process.pid, mount.destination
+                        await deps.disk.run(share_mount, os.getpid(), pid, str(socket), path, readonly=not mount.rw)
                 except (ShoalError, OSError) as error:
                     log.error("container lost the API's socket container=%s error=%s", container.id[:12], error)
 
     async def _sweep_runtime(self, alive: set[str]) -> None:
         """Remove half-created containers, and remains of ended runs."""
-        for container_id in await self._kit.runtime.known():
+        for container_id in await self._deps.runtime.known():
             if container_id not in alive:
-                if self._kit.store.find(container_id) is None and not await self._may_end(container_id):
+                if self._deps.store.find(container_id) is None and not await self._may_end(container_id):
                     log.warning("a process of no known container is left alone container=%s", container_id)
                     self._unknown.ids.add(container_id)
                     continue
                 try:
-                    await self._kit.runtime.delete(container_id)
+                    await self._deps.runtime.delete(container_id)
                 except (ShoalError, OSError) as error:
                     log.error("remains of a container stay container=%s error=%s", container_id[:12], error)
 
@@ -195,58 +195,58 @@ class Restorer:
         yes for a container of another user namespace, because a change of `userns-remap` ends such containers."""
         if await self._rootfs.abandoned(container_id):
             return True
-        return await self._kit.disk.run(self._kit.layout.is_elsewhere, container_id)
+        return await self._deps.disk.run(self._deps.layout.is_elsewhere, container_id)
 
     async def _sweep_disk(self) -> None:
         """Remove directories of interrupted creations and removals, and mounts of stopped containers."""
-        kit = self._kit
-        for name in await kit.disk.run(os.listdir, kit.layout.containers):
-            container = kit.store.find(name)
+        deps = self._deps
+        for name in await deps.disk.run(os.listdir, deps.layout.containers):
+            container = deps.store.find(name)
             if container is None and await self._rootfs.abandoned(name):
                 log.info("removing what a crash left container=%s", name[:12])
                 await self._rootfs.remove(name)
             elif container is None:
-                log.warning("a directory of no known container is left alone path=%s", kit.layout.directory(name))
+                log.warning("a directory of no known container is left alone path=%s", deps.layout.directory(name))
                 self._unknown.ids.add(name)
             elif container.record.status not in WITH_PROCESS:
                 await self._rootfs.unmount(container.id)
 
     async def _let_go(self) -> None:
         """Release images and volumes held for containers that were never finished."""
-        images = {container.id: container.record.image_id for container in self._kit.store.all()}
+        images = {container.id: container.record.image_id for container in self._deps.store.all()}
         everyone = images.keys() | self._unknown.ids
-        users = {container.id for container in self._kit.store.all() if container.record.status in WITH_PROCESS}
+        users = {container.id for container in self._deps.store.all() if container.record.status in WITH_PROCESS}
         users |= self._unknown.ids
         await self._hold_mounts()
         try:
-            await self._kit.volumes.reconcile(everyone, users)
-            await self._kit.images.reconcile(images, self._unknown.ids)
+            await self._deps.volumes.reconcile(everyone, users)
+            await self._deps.images.reconcile(images, self._unknown.ids)
         except (ShoalError, OSError) as error:
             log.error("what a crash left held stays held error=%s", error)
 
     async def _hold_mounts(self) -> None:
         """Records of volumes and images name their containers. A record rebuilt from files lacks these names."""
-        for container in self._kit.store.all():
+        for container in self._deps.store.all():
             if container.record.status not in (Status.REMOVING, Status.DEAD):
                 for mount in container.record.mounts:
                     if mount.type == "volume":
                         # the volume is lost: the container's next start reports the loss
                         with contextlib.suppress(NotFound):
-                            await self._kit.volumes.hold(mount.name, container.id)
+                            await self._deps.volumes.hold(mount.name, container.id)
                     elif mount.type == "image":
                         with contextlib.suppress(NotFound):
-                            await self._kit.images.hold(mount.source, container.id)
+                            await self._deps.images.hold(mount.source, container.id)
 
     async def _finish_removal(self, container: Container) -> None:
         try:
             await self._remover.finish_interrupted(container)
         except (ShoalError, OSError) as error:
             log.error("removal can't be finished container=%s error=%s", container.id[:12], error)
-            await self._kit.store.save(container, status=Status.DEAD)
+            await self._deps.store.save(container, status=Status.DEAD)
 
     def _apply_policies(self, excluded: set[str]) -> None:
-        gate = asyncio.Semaphore(STARTS_AT_ONCE)
-        for container in reversed(self._kit.store.all()):
+        limit = asyncio.Semaphore(STARTS_AT_ONCE)
+        for container in reversed(self._deps.store.all()):
             record = container.record
             if record.id in excluded:
                 continue
@@ -260,11 +260,11 @@ class Restorer:
                 manually_stopped=record.manually_stopped,
                 ever_started=record.started_ns != 0,
             ):
-                start = self._start(container, gate)
-                self._starts[record.id] = self._kit.owner.spawn(start, name=f"start {record.id[:12]}")
+                start = self._start(container, limit)
+                self._starts[record.id] = self._deps.owner.spawn(start, name=f"start {record.id[:12]}")
 
-    async def _start(self, container: Container, gate: asyncio.Semaphore) -> None:
-        async with gate, container.lock:
+    async def _start(self, container: Container, limit: asyncio.Semaphore) -> None:
+        async with limit, container.lock:
             if container.record.status is not Status.EXITED:
                 return
             try:

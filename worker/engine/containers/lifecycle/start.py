@@ -19,17 +19,17 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 from base.supervise import to_its_end
 from worker.engine.containers.config import links
 from worker.engine.containers.config.binds import check_over_proc
 from worker.engine.containers.config.hostconfig import throttled
 from worker.engine.containers.config.security import apparmor_profile
-from worker.engine.containers.deps import Kit, Layout
+from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle import namespaces
-from worker.engine.containers.lifecycle.logshipper import Shipping
-from worker.engine.containers.lifecycle.oci import Surroundings, process_io, settings
-from worker.engine.containers.lifecycle.populate import Filler
+from worker.engine.containers.lifecycle.logshipper import LogShipper
+from worker.engine.containers.lifecycle.oci import StartInputs, process_io, settings
+from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.lifecycle.sources import Source, check_propagation, examine, prepare_bind
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.inroot import (
@@ -40,7 +40,7 @@ from worker.engine.containers.rootfs.inroot import (
     resolved,
 )
 from worker.engine.containers.rootfs.rootfs import Rootfs
-from worker.engine.containers.rootfs.secrets import Handing
+from worker.engine.containers.rootfs.secrets import SecretMounts
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
 from worker.engine.files import pathcalls
@@ -60,13 +60,13 @@ EXIT_NOT_FOUND, EXIT_NOT_EXECUTABLE, EXIT_FAILED = 127, 126, 128
 class Starter:
     """Starts containers. The caller holds the container's lock."""
 
-    def __init__(self, kit: Kit, rootfs: Rootfs, shipping: Shipping, filler: Filler) -> None:
-        self._kit = kit
-        self._filler = filler
-        self._shipping = shipping
+    def __init__(self, deps: Deps, rootfs: Rootfs, log_shipper: LogShipper, populator: VolumePopulator) -> None:
+        self._deps = deps
+        self._populator = populator
+        self._log_shipper = log_shipper
         self._rootfs = rootfs
-        self.handing = Handing(kit.layout, kit.disk, kit.remap_of)
-        self.starts = Durations()
+        self.secret_mounts = SecretMounts(deps.layout, deps.disk, deps.remap_of)
+        self.starts = DurationHistogram()
 
     async def start(self, container: Container) -> Process:
         """Start the container. The caller watches the process. On failure everything is undone, the record has exit
@@ -75,23 +75,23 @@ class Starter:
             return await self._start(container)
 
     async def _start(self, container: Container) -> Process:
-        kit = self._kit
-        kit.runtime.expect()
+        deps = self._deps
+        deps.runtime.expect()
         await container.settled.wait()
         try:
             async with contextlib.AsyncExitStack() as undo:
                 process = await self._create(container, undo)
                 container.begin_run()
                 await self._hand_out(container, process)
-                await kit.runtime.start(container.id)
-                await kit.store.save(
+                await deps.runtime.start(container.id)
+                await deps.store.save(
                     container,
                     status=Status.RUNNING,
                     pid=process.pid,
                     exit_code=0,
                     error="",
                     oom_killed=False,
-                    started_ns=kit.clock.now_ns(),
+                    started_ns=deps.clock.now_ns(),
                     finished_ns=container.record.finished_ns,
                     manually_stopped=False,
                     mounts=[mount.filled() for mount in container.record.mounts],
@@ -105,63 +105,65 @@ class Starter:
             await self._failed(container, failure)
             raise failure from error
         container.process = process
-        kit.events.publish("container", "start", container.id, container.attributes())
+        deps.events.publish("container", "start", container.id, container.attributes())
         return process
 
     async def _create(self, container: Container, undo: contextlib.AsyncExitStack) -> Process:
         """All steps up to a created process; `undo` takes them back."""
-        kit, record = self._kit, container.record
-        await self._shipping.check(record)
-        if profile := apparmor_profile(record.host_config, kit.host):
-            await kit.disk.run(apparmor.need, profile)
-        await self._filler.fill_earlier(record)
-        image = await kit.images.resolve(record.image_id)
-        await self._rootfs.mount(record.id, image.layers, kit.remap_of(record), step=record.hidden)
+        deps, record = self._deps, container.record
+        await self._log_shipper.check(record)
+        if profile := apparmor_profile(record.host_config, deps.host):
+            await deps.disk.run(apparmor.need, profile)
+        await self._populator.fill_earlier(record)
+        image = await deps.images.resolve(record.image_id)
+        await self._rootfs.mount(record.id, image.layers, deps.remap_of(record), step=record.hidden)
         undo.push_async_callback(_quietly, "unmount root", self._rootfs.unmount, record.id)
         async with contextlib.AsyncExitStack() as made_for_runtime:
             sources = await self._sources(record, undo, made_for_runtime)
-            linked = await namespaces.linked(kit, record)
-            request = namespaces.network_request(kit, record, linked=linked)
-            undo.push_async_callback(_quietly, "detach network", kit.networks.detach, record.id)
+            linked = await namespaces.linked(deps, record)
+            request = namespaces.network_request(deps, record, linked=linked)
+            undo.push_async_callback(_quietly, "detach network", deps.networks.detach, record.id)
             try:
                 async with asyncio.TaskGroup() as group:
                     placed: asyncio.Future[Sandbox] = asyncio.get_running_loop().create_future()
-                    attaching = group.create_task(kit.networks.attach(request, partial(_tell, placed)))
+                    attaching = group.create_task(deps.networks.attach(request, partial(_resolve, placed)))
                     around = await self._look_up(record, image.layers, sources, placed)
                     around = replace(
                         around,
                         private_env=container.private_env,
                         link_env=[line for each in linked for line in links.variables(record.name, each)],
-                        handed=await made_for_runtime.enter_async_context(self.handing.laid_out(record)),
+                        secret_paths=await made_for_runtime.enter_async_context(self.secret_mounts.laid_out(record)),
                     )
                     if self._needs_links(record):
                         await attaching
                     try:
-                        process = await kit.runtime.create(self._plan(record, around))
+                        process = await deps.runtime.create(self._plan(record, around))
                     except ShoalError:
                         await attaching  # a network that fails takes the namespace away, and is the cause to tell
                         raise
-                    undo.push_async_callback(_quietly, "delete container", kit.runtime.delete, record.id)
+                    undo.push_async_callback(_quietly, "delete container", deps.runtime.delete, record.id)
             except BaseExceptionGroup as errors:
                 raise errors.exceptions[0] from None
         if around.ipc_owner:  # POSIX shared memory consists of files: sharing the mount shares the memory
-            await kit.disk.run(share_mount, around.ipc_owner, process.pid, "/dev/shm")
+            await deps.disk.run(share_mount, around.ipc_owner, process.pid, "/dev/shm")
         return process
 
     def _needs_links(self, record: ContainerRecord) -> bool:
         """Whether the runtime needs the container's links, and not only the namespace. Else the links are made while
         the runtime works."""
-        wish = record.host_config
-        return namespaces.shapes_links(wish.sysctls or {}) or self._kit.runtime.looks_for_links(wish.runtime)
+        host_config = record.host_config
+        return namespaces.shapes_links(host_config.sysctls or {}) or self._deps.runtime.looks_for_links(
+            host_config.runtime
+        )
 
-    def _plan(self, record: ContainerRecord, around: Surroundings) -> ContainerPlan:
-        kit = self._kit
+    def _plan(self, record: ContainerRecord, around: StartInputs) -> ContainerPlan:
+        deps = self._deps
         return ContainerPlan(
             id=record.id,
-            bundle=kit.layout.bundle(record.id),
-            spec=apply(build(settings(record, kit.layout, around, kit.host), kit.host), around.edits),
-            io=replace(process_io(record, kit.layout), owner=kit.remap_of(record).ids.root),
-            exit_file=kit.layout.exit_file(record.id),
+            bundle=deps.layout.bundle(record.id),
+            spec=apply(build(settings(record, deps.layout, around, deps.host), deps.host), around.edits),
+            io=replace(process_io(record, deps.layout), owner=deps.remap_of(record).ids.root),
+            exit_file=deps.layout.exit_file(record.id),
             runtime=record.host_config.runtime,
         )
 
@@ -170,26 +172,26 @@ class Starter:
     ) -> dict[str, Source]:
         """Mount the volumes, make missing bind sources. Returns the source of each destination. `made_for_runtime`
         takes away what nobody needs once the runtime has made the container."""
-        kit = self._kit
-        root, remap = kit.layout.merged(record.id), kit.remap_of(record)
+        deps = self._deps
+        root, remap = deps.layout.merged(record.id), deps.remap_of(record)
         sources: dict[str, Source] = {}
         for mount in record.mounts:
             if mount.type == "volume":
-                whole = await kit.volumes.mount(mount.name, record.id, mount.told())
-                undo.push_async_callback(_quietly, "unmount volume", kit.volumes.unmount, mount.name, record.id)
-                path = await made_for_runtime.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
+                whole = await deps.volumes.mount(mount.name, record.id, mount.event_attributes())
+                undo.push_async_callback(_quietly, "unmount volume", deps.volumes.unmount, mount.name, record.id)
+                path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
                 if mount.copy_up:
                     await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
-                layers = (await kit.images.resolve(mount.source)).layers
-                whole = await made_for_runtime.enter_async_context(kit.subpaths.image(layers, remap))
-                path = await made_for_runtime.enter_async_context(kit.subpaths.mounted(whole, mount.subpath))
+                layers = (await deps.images.resolve(mount.source)).layers
+                whole = await made_for_runtime.enter_async_context(deps.subpaths.image(layers, remap))
+                path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
             elif mount.type == "bind":
-                if stand_in := await kit.stand_ins.of(mount.source):
+                if stand_in := await deps.docker_paths.of(mount.source):
                     mount = msgspec.structs.replace(mount, source=str(stand_in))
-                sources[mount.destination] = await prepare_bind(mount, remap, kit.layout.data_root)
+                sources[mount.destination] = await prepare_bind(mount, remap, deps.layout.data_root)
         return sources
 
     async def _look_up(
@@ -198,21 +200,21 @@ class Starter:
         layers: Sequence[Path],
         sources: dict[str, Source],
         placed: asyncio.Future[Sandbox],
-    ) -> Surroundings:
-        kit, wish = self._kit, record.host_config
+    ) -> StartInputs:
+        deps, host_config = self._deps, record.host_config
         edits: list[Edits] = []
-        if wish.device_requests:
-            edits = await kit.disk.run(cdi.edits, wish.device_requests, kit.defaults.cdi_spec_dirs)
-        pid_ns = namespaces.namespace(kit, wish.pid_mode, "pid")
-        ipc_ns = namespaces.namespace(kit, wish.ipc_mode, "ipc")
+        if host_config.device_requests:
+            edits = await deps.disk.run(cdi.edits, host_config.device_requests, deps.defaults.cdi_spec_dirs)
+        pid_ns = namespaces.namespace(deps, host_config.pid_mode, "pid")
+        ipc_ns = namespaces.namespace(deps, host_config.ipc_mode, "ipc")
         for path in _device_paths(record):  # `_prepare` reads them in a shared thread
             await pathcalls.probe(path)
         # A single job in a thread: each change of thread costs as much as the whole job. It ends before the root is
         # unmounted.
-        preparing = kit.disk.run(_prepare, record, kit.layout, kit.remap_of(record), sources, kit.host, layers)
+        preparing = deps.disk.run(_prepare, record, deps.layout, deps.remap_of(record), sources, deps.host, layers)
         identity, devices, throttles, limits = await to_its_end(preparing)
         sandbox = await placed
-        return Surroundings(
+        return StartInputs(
             identity=identity,
             sandbox=sandbox,
             sources={destination: source.path for destination, source in sources.items()},
@@ -224,8 +226,8 @@ class Starter:
             pid_ns=pid_ns,
             ipc_ns=ipc_ns,
             ipc_owner=int(ipc_ns.split("/")[2]) if ipc_ns.startswith("/") else 0,
-            cgroup_parent=kit.cgroup_parent,
-            remap=kit.remap_of(record),
+            cgroup_parent=deps.cgroup_parent,
+            remap=deps.remap_of(record),
         )
 
     async def _hand_out(self, container: Container, process: Process) -> None:
@@ -239,15 +241,15 @@ class Starter:
         code = exit_code_of(error.message)
         if not error.message.startswith("OCI runtime"):  # there was no program: the last one's code still counts
             code = container.record.exit_code or code
-        kit = self._kit
-        await kit.store.save(container, pid=0, exit_code=code, error=error.message)
+        deps = self._deps
+        await deps.store.save(container, pid=0, exit_code=code, error=error.message)
         container.run_ended.set()
         waiting, container.pending = container.pending, []
         for future in waiting:
             if not future.done():
                 future.set_exception(Conflict(f"container {container.id} did not start: {error.message}"))
                 future.exception()  # nobody may ask any more: a build has given up its output
-        kit.events.publish("container", "die", container.id, container.attributes(exitCode=str(code)))
+        deps.events.publish("container", "die", container.id, container.attributes(exitCode=str(code)))
 
 
 def exit_code_of(message: str) -> int:
@@ -261,7 +263,7 @@ def exit_code_of(message: str) -> int:
     return EXIT_FAILED
 
 
-def _tell(future: asyncio.Future[Sandbox], sandbox: Sandbox) -> None:
+def _resolve(future: asyncio.Future[Sandbox], sandbox: Sandbox) -> None:
     if not future.done():  # a start that was given up waits no more
         future.set_result(sandbox)
 
@@ -284,11 +286,11 @@ def _prepare(
 ) -> tuple[users.Identity, list[DeviceNode], dict[str, list[Throttle]], dict[str, tuple[str, ...]]]:
     """Look up the user, the devices, and what the mounts of `sources` forbid; make the working directory and a fresh
     bundle."""
-    config, wish, root = record.config, record.host_config, layout.merged(record.id)
+    config, host_config, root = record.config, record.host_config, layout.merged(record.id)
     # Devices first: dockerd tells a missing device before a missing user.
-    devices, throttles = _devices(record), _throttles(throttled(wish), host)
+    devices, throttles = _devices(record), _throttles(throttled(host_config), host)
     passwd, group = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
-    identity = users.resolve(config.user, passwd, group, wish.group_add or [])
+    identity = users.resolve(config.user, passwd, group, host_config.group_add or [])
     make_working_directory(record, root, remap)
     for source in sources.values():
         check_propagation(source)
@@ -307,11 +309,11 @@ def _mount_points(record: ContainerRecord, root: Path, remap: Remap, sources: di
         mount.destination for mount in record.mounts if mount.type == "tmpfs" or sources[mount.destination].is_directory
     ]
     tmpfs = list(record.host_config.tmpfs or {})
-    for path in [*wanted, *tmpfs, *map(posixpath.dirname, record.handed)]:
+    for path in [*wanted, *tmpfs, *map(posixpath.dirname, record.secret_paths)]:
         with contextlib.suppress(InvalidArgument, OSError):  # the runtime reports bad mount points in better words
             make_directories(root, path, remap)
     # Checked again in the image: a link may lead to a forbidden place.
-    others = [(path, "") for path in [*tmpfs, *record.handed]]
+    others = [(path, "") for path in [*tmpfs, *record.secret_paths]]
     for path, source in [(mount.destination, mount.source) for mount in record.mounts] + others:
         check_over_proc(resolved(root, path), source)
 
@@ -321,9 +323,9 @@ def _modes_below(record: ContainerRecord, root: Path, layers: Sequence[Path]) ->
     nothing: every user may write there, at each start."""
     found: dict[str, tuple[str, ...]] = {}
     for target in [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]:
-        place = resolved(root, target).lstrip("/")
-        if any((layer / place).is_dir() for layer in layers):
-            found[target] = (f"mode={stat.S_IMODE((root / place).stat().st_mode):o}",)
+        path = resolved(root, target).lstrip("/")
+        if any((layer / path).is_dir() for layer in layers):
+            found[target] = (f"mode={stat.S_IMODE((root / path).stat().st_mode):o}",)
     return found
 
 
@@ -333,13 +335,13 @@ def _device_paths(record: ContainerRecord) -> list[str]:
 
 
 def _devices(record: ContainerRecord) -> list[DeviceNode]:
-    wish = record.host_config
-    nodes = all_devices() if wish.privileged else []
+    host_config = record.host_config
+    nodes = all_devices() if host_config.privileged else []
     wanted = [
         node
-        for device in wish.devices or []
+        for device in host_config.devices or []
         # A privileged container has all devices in their places, and dockerd does not look at such a wish.
-        if not (wish.privileged and device.path_in_container == device.path_on_host)
+        if not (host_config.privileged and device.path_in_container == device.path_on_host)
         for node in device_nodes(device.path_on_host, device.path_in_container, device.cgroup_permissions or "rwm")
     ]
     replaced = {node.path for node in wanted}

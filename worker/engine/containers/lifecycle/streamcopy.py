@@ -17,7 +17,7 @@ from worker.engine.containers.config.detach import DetachScanner
 from worker.engine.interfaces import STDERR, STDOUT, Stream
 
 
-class Over(Enum):
+class EndReason(Enum):
     """Why a pump ended."""
 
     ENDED = "the process has ended and everything was sent"
@@ -70,7 +70,7 @@ class Wiring(msgspec.Struct, frozen=True):
         return frame(stream_id, data) if self.framed else data
 
 
-async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> Over:
+async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> EndReason:
     """Run until the end. Closes the stream; the connection is the caller's."""
     try:
         async with asyncio.TaskGroup() as group:
@@ -84,8 +84,8 @@ async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> Over:
             for task in waiting:
                 task.cancel()
         if typed.done() and not typed.cancelled() and typed.result():
-            return Over.DETACHED
-        return Over.ENDED if output.done() and not output.cancelled() and output.result() else Over.LEFT
+            return EndReason.DETACHED
+        return EndReason.ENDED if output.done() and not output.cancelled() and output.result() else EndReason.LEFT
     finally:
         await stream.close()
 

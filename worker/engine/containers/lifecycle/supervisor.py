@@ -14,9 +14,9 @@ from typing import Any
 from api.errors import ShoalError
 from base.clock import NS
 from base.supervise import cancel_and_wait
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
-from worker.engine.containers.lifecycle.restarts import Again, after_exit
+from worker.engine.containers.lifecycle.restarts import RestartDecision, after_exit
 from worker.engine.containers.lifecycle.start import Starter
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -27,14 +27,14 @@ from worker.engine.interfaces import Exit, Process
 log = logging.getLogger(__name__)
 
 
-class Runs:
+class Supervisor:
     """All runs of this engine."""
 
     def __init__(
-        self, kit: Kit, rootfs: Rootfs, starter: Starter, execs: Execs, began: Callable[[Container], None]
+        self, deps: Deps, rootfs: Rootfs, starter: Starter, execs: Execs, began: Callable[[Container], None]
     ) -> None:
         """`began` hears of every watched run."""
-        self._kit = kit
+        self._deps = deps
         self._rootfs = rootfs
         self._starter = starter
         self._execs = execs
@@ -51,7 +51,7 @@ class Runs:
     def watch(self, container: Container, process: Process) -> None:
         """Wait for the end of `process` in the background."""
         self._began(container)
-        self._kit.owner.spawn(self._watch(container, process), name=f"watch {container.id[:12]}")
+        self._deps.owner.spawn(self._watch(container, process), name=f"watch {container.id[:12]}")
 
     async def _watch(self, container: Container, process: Process) -> None:
         ended = await process.wait()
@@ -60,8 +60,8 @@ class Runs:
 
     async def ended(self, container: Container, ended: Exit) -> None:
         """Carry out all consequences of the end of a run."""
-        kit = self._kit
-        again: Again | None = None
+        deps = self._deps
+        again: RestartDecision | None = None
 
         def written(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
@@ -80,16 +80,16 @@ class Runs:
         container.settled.clear()
         try:
             removed_next = container.going or container.record.host_config.auto_remove
-            await kit.store.change(container, written, fleeting=removed_next)
+            await deps.store.change(container, written, fleeting=removed_next)
             container.process = None
             if ended.oom:
-                kit.events.publish("container", "oom", container.id, container.attributes())
+                deps.events.publish("container", "oom", container.id, container.attributes())
             container.run_ended.set()
             await self.clean(container)
             # Told last: whoever hears of the end finds ports, networks and volumes free.
             seconds = max(0, ended.at_ns - container.record.started_ns) // NS
-            told = container.attributes(exitCode=str(ended.code), execDuration=str(seconds))
-            kit.events.publish("container", "die", container.id, told)
+            attributes = container.attributes(exitCode=str(ended.code), execDuration=str(seconds))
+            deps.events.publish("container", "die", container.id, attributes)
             container.finish(again=again is not None)
         finally:
             container.settled.set()
@@ -101,19 +101,19 @@ class Runs:
 
     async def clean(self, container: Container) -> None:
         """Free the resources of a run. A failing step does not keep the other steps from being taken."""
-        kit = self._kit
+        deps = self._deps
         async with asyncio.TaskGroup() as both:  # the process is dead, and neither needs the other
-            both.create_task(_step("delete", kit.runtime.delete(container.id)))
-            both.create_task(_step("detach network", kit.networks.detach(container.id)))
+            both.create_task(_step("delete", deps.runtime.delete(container.id)))
+            both.create_task(_step("detach network", deps.networks.detach(container.id)))
         for mount in container.record.mounts:
             if mount.type == "volume":
-                await _step("unmount volume", kit.volumes.unmount(mount.name, container.id))
+                await _step("unmount volume", deps.volumes.unmount(mount.name, container.id))
         await _step("unmount root", self._rootfs.unmount(container.id))
         await _step("forget execs", self._execs.forget_unstarted(container))
 
     def restart_later(self, container: Container, delay_s: float) -> None:
         """Start the container again after a while. `call_off` cancels this."""
-        container.restart_task = self._kit.owner.spawn(
+        container.restart_task = self._deps.owner.spawn(
             self._restart(container, delay_s), name=f"restart {container.id[:12]}"
         )
 
@@ -124,7 +124,7 @@ class Runs:
             if self.final or container.record.status is not Status.RESTARTING:
                 return
             failures = container.record.failures
-            await self._kit.store.save(container, restart_count=container.record.restart_count + 1)
+            await self._deps.store.save(container, restart_count=container.record.restart_count + 1)
             try:
                 await self.start(container)
             except ShoalError as error:
@@ -134,10 +134,10 @@ class Runs:
     async def _not_started(self, container: Container, failures: int) -> None:
         """A failed start counts as a run with an immediate end."""
         again = _follows(container.record, container.record.exit_code, 0, failures)
-        await self._kit.store.save(
+        await self._deps.store.save(
             container,
             status=Status.RESTARTING if again else Status.EXITED,
-            finished_ns=self._kit.clock.now_ns(),
+            finished_ns=self._deps.clock.now_ns(),
             failures=again.failures if again else failures,
         )
         if again:
@@ -151,11 +151,11 @@ class Runs:
         if task is not None:
             await cancel_and_wait(task)
         if container.record.status is Status.RESTARTING:
-            await self._kit.store.save(container, status=Status.EXITED, manually_stopped=True, failures=0)
+            await self._deps.store.save(container, status=Status.EXITED, manually_stopped=True, failures=0)
             container.finish()
 
 
-def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> Again | None:
+def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
     """The restart policy's answer to the end of a run."""
     return after_exit(
         record.host_config.restart_policy,

@@ -11,10 +11,10 @@ from typing import Any
 import msgspec
 
 from api.errors import Conflict
-from api.types.container import HostConfig, UpdateBody, WarningsAnswer
+from api.types.container import HostConfig, UpdateBody, WarningsResponse
 from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok
 from worker.engine.containers.config.restartpolicy import check_policy
-from worker.engine.containers.deps import Kit
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.oci import resources
 from worker.engine.containers.states import Status
 from worker.engine.runtime.cgroups import CGROUPS, find_groups
@@ -40,10 +40,10 @@ _FIELDS = (
 
 
 class Updater:
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
 
-    async def update(self, ref: str, body: UpdateBody) -> WarningsAnswer:
+    async def update(self, ref: str, body: UpdateBody) -> WarningsResponse:
         """0, "" or an absent field change nothing. In `PidsLimit`, 0 removes the limit.
 
         Raises InvalidArgument; Conflict for settings that exclude each other, and during the removal of the container.
@@ -55,7 +55,7 @@ class Updater:
         swap = body.memory_swap if body.memory else 0
         alone = msgspec.structs.replace(body, memory_swap=swap, cpu_shares=0, blkio_weight=0)
         resources_ok(alone, os.sched_getaffinity(0), [], memory_nodes())
-        container = self._kit.store.get(ref)
+        container = self._deps.store.get(ref)
         found: list[str] = []
         async with container.lock:
             if container.record.status in (Status.REMOVING, Status.DEAD):
@@ -65,7 +65,7 @@ class Updater:
                 after = merge(before, body)
             except Conflict as error:
                 raise Conflict(f"Cannot update container {container.id}: {error.message}") from None
-            check_realtime(body, supported=self._kit.host.realtime)
+            check_realtime(body, supported=self._deps.host.realtime)
             # A reservation above the limit can't be asked for in one request, but the kernel takes it.
             together = body.memory and body.memory_reservation
             checked = after if together else msgspec.structs.replace(after, memory_reservation=0)
@@ -73,15 +73,15 @@ class Updater:
             if body.kernel_memory:
                 found.append(NO_KERNEL_MEMORY)
             # Only the changed limits cause warnings: users heard of the others when they were set.
-            found += warnings(resources(merge(HostConfig(), body)), self._kit.host)
+            found += warnings(resources(merge(HostConfig(), body)), self._deps.host)
             try:
                 if container.running and _limits(after) != _limits(before):
-                    await self._kit.runtime.update(container.id, oci_resources(resources(after), self._kit.host))
-                    await self._kit.disk.run(_lift_limits, container.record.pid, before, after)
-                await self._kit.store.save(container, host_config=after)
+                    await self._deps.runtime.update(container.id, oci_resources(resources(after), self._deps.host))
+                    await self._deps.disk.run(_lift_limits, container.record.pid, before, after)
+                await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
-                self._kit.events.publish("container", "update", container.id, container.attributes())
-        return WarningsAnswer(warnings=found)
+                self._deps.events.publish("container", "update", container.id, container.attributes())
+        return WarningsResponse(warnings=found)
 
 
 def merge(host: HostConfig, body: UpdateBody) -> HostConfig:

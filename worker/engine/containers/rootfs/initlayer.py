@@ -74,7 +74,7 @@ def _attributes(layers: Sequence[str], name: str) -> Attributes | None:
     if found is None or not found.is_directory:
         return None
     info = found.info
-    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _xattrs(found.place))
+    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _xattrs(found.host_path))
 
 
 def _xattrs(path: str) -> tuple[tuple[str, bytes], ...]:

@@ -22,7 +22,7 @@ class Entry(msgspec.Struct, frozen=True):
 
     path: str
     """In the image."""
-    place: str
+    host_path: str
     """On the host, in the topmost layer that has the entry."""
     info: os.stat_result
 
@@ -46,18 +46,18 @@ def find(layers: Sequence[str], path: str) -> Entry | None:
         found = merged[0] if merged else None
         if found is None or not found.is_directory:
             break
-        directories = [each.place for each in merged]
+        directories = [each.host_path for each in merged]
     return found
 
 
 def check_directories(layers: Sequence[Path], working_directory: str, volumes: Iterable[str]) -> None:
     """Raises InvalidArgument, in dockerd's words, if the image has a file in the place of a container's working
     directory or of a volume. A file behind a link is found by the start."""
-    places = [os.fspath(layer) for layer in layers]
-    if (found := find(places, working_directory)) is not None and found.is_file:
+    paths = [os.fspath(layer) for layer in layers]
+    if (found := find(paths, working_directory)) is not None and found.is_file:
         raise InvalidArgument(f"Cannot mkdir: {found.path} is not a directory")
     for path in volumes:
-        if (found := find(places, path)) is not None and found.is_file:
+        if (found := find(paths, path)) is not None and found.is_file:
             raise InvalidArgument(f"cannot mount volume over existing file, file exists {found.path}")
 
 
@@ -65,15 +65,15 @@ def _merged(directories: Sequence[str], name: str, path: str) -> list[Entry]:
     """The entries of this name that the overlay shows, topmost first: several directories, or a single other entry."""
     found: list[Entry] = []
     for directory in directories:
-        place = f"{directory}/{name}"
+        location = f"{directory}/{name}"
         try:
-            entry = Entry(path, place, os.lstat(place))
+            entry = Entry(path, location, os.lstat(location))
         except (OSError, ValueError):  # also names that no file can have
             continue
         if not entry.is_directory:
             whiteout = stat.S_ISCHR(entry.info.st_mode) and not entry.info.st_rdev
             return found if found or whiteout else [entry]
         found.append(entry)
-        if _OPAQUE in os.listxattr(place):
+        if _OPAQUE in os.listxattr(location):
             break
     return found

@@ -28,7 +28,7 @@ DIRECTORY_MODE = 0o700
 
 
 @dataclass(frozen=True)
-class HandedFile:
+class SecretFile:
     target: str
     """Path in the container."""
     data: bytes = field(repr=False)
@@ -37,16 +37,16 @@ class HandedFile:
     mode: int = 0o444
 
 
-Source = Callable[[str], Awaitable[Sequence[HandedFile]]]
+Source = Callable[[str], Awaitable[Sequence[SecretFile]]]
 """The files of a container, by its id. Raises an error kind if the files can't be had."""
 
 
-async def nobody(container_id: str) -> Sequence[HandedFile]:
+async def nobody(container_id: str) -> Sequence[SecretFile]:
     """The source of an engine without a swarm."""
     raise Conflict(f"container {container_id} can't start: its secrets and configs came from a swarm that is gone")
 
 
-class Handing:
+class SecretMounts:
     """One per engine."""
 
     def __init__(self, layout: Layout, disk: Pool, remap_of: Callable[[ContainerRecord], Remap]) -> None:
@@ -58,44 +58,44 @@ class Handing:
     @contextlib.asynccontextmanager
     async def laid_out(self, record: ContainerRecord) -> AsyncIterator[list[Mount]]:
         """The files of a container as mounts, for the length of a block."""
-        if not record.handed:
+        if not record.secret_paths:
             yield []
             return
-        files, place = await self.source(record.id), self._layout.handed / record.id
+        files, path = await self.source(record.id), self._layout.secrets / record.id
         try:
-            yield await to_its_end(self._disk.run(_lay_out, place, files, self._remap_of(record).ids))
+            yield await to_its_end(self._disk.run(_lay_out, path, files, self._remap_of(record).ids))
         finally:
-            await to_its_end(self._disk.run(take_away, place))
+            await to_its_end(self._disk.run(take_away, path))
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
-        await self._disk.run(_sweep, self._layout.handed)
+        await self._disk.run(_sweep, self._layout.secrets)
 
 
-def _lay_out(place: Path, files: Sequence[HandedFile], ids: IdMap) -> list[Mount]:
-    take_away(place)
-    place.mkdir(mode=DIRECTORY_MODE, parents=True)
-    mounts.mount("ramfs", place, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
+def _lay_out(location: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mount]:
+    take_away(location)
+    location.mkdir(mode=DIRECTORY_MODE, parents=True)
+    mounts.mount("ramfs", location, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
     found = []
     for number, file in enumerate(files):
-        path = place / str(number)
+        path = location / str(number)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with os.fdopen(fd, "wb") as opened:
             opened.write(file.data)
             os.fchown(fd, *ids.outside(file.uid, file.gid))
             os.fchmod(fd, file.mode)
         found.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
-    mounts.mount("ramfs", place, None, mounts.MS_REMOUNT | mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV)
+    mounts.mount("ramfs", location, None, mounts.MS_REMOUNT | mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV)
     faultpoint.reach("files.handed")
     return found
 
 
-def take_away(place: Path) -> None:
+def take_away(path: Path) -> None:
     """Idempotent. Containers keep their bound files."""
-    while mounts.umount(place):
+    while mounts.umount(path):
         pass
     with contextlib.suppress(FileNotFoundError):
-        place.rmdir()
+        path.rmdir()
 
 
 def _sweep(directory: Path) -> None:

@@ -131,8 +131,8 @@ async def connect(transport: str, host: str, port: int = 0, tls: ssl.SSLContext 
             return DatagramLink(await _datagram(found[0][0], found[0][4]))
     except OSError as error:
         reason = "i/o timeout" if isinstance(error, TimeoutError) else _reason(error)
-        place = host if transport.startswith("unix") else f"{host}:{port}"
-        raise OSError(error.errno, f"dial {transport} {place}: {reason}") from error
+        address = host if transport.startswith("unix") else f"{host}:{port}"
+        raise OSError(error.errno, f"dial {transport} {address}: {reason}") from error
 
 
 def _reason(error: OSError) -> str:

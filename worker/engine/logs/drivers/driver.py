@@ -11,7 +11,7 @@ import msgspec
 
 from worker.engine.logs.drivers import connections, options
 from worker.engine.logs.drivers.formats import Fluentd, Gelf, Journald, Syslog, chunk_name
-from worker.engine.logs.drivers.info import About, tag
+from worker.engine.logs.drivers.info import ContainerInfo, tag
 from worker.engine.logs.drivers.splunk import Collector, Splunk
 from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
@@ -29,7 +29,7 @@ class Driver:
     Raises InvalidArgument for a malformed tag, and for options that dockerd looks at only now.
     """
 
-    def __init__(self, kind: str, config: Mapping[str, str], about: About) -> None:
+    def __init__(self, kind: str, config: Mapping[str, str], about: ContainerInfo) -> None:
         about = msgspec.structs.replace(about, tag=tag(config.get("tag", ""), about))
         self._kind = kind
         self._config = config
@@ -50,8 +50,8 @@ class Driver:
             self._format = Gelf(config, about, udp=self._transport == "udp")
         elif kind == "fluentd":
             self._transport, self._host, self._port = options.fluentd_address(config)
-            self._acknowledged = options.truth(config, "fluentd-request-ack")
-            self.may_wait = any(options.truth(config, f"fluentd-async{end}") for end in ("", "-connect"))
+            self._acknowledged = options.bool_option(config, "fluentd-request-ack")
+            self.may_wait = any(options.bool_option(config, f"fluentd-async{end}") for end in ("", "-connect"))
             self.retry_s = max(options.seconds(config, "fluentd-retry-wait", RETRY_S), 0.1)
             self._format = Fluentd(config, about)
         elif kind == "splunk":

@@ -18,8 +18,8 @@ import msgspec
 
 from base.clock import NS
 from base.text import one_line
-from worker.engine.logs.drivers.info import About
-from worker.engine.logs.drivers.options import syslog_address, syslog_facility, truth
+from worker.engine.logs.drivers.info import ContainerInfo
+from worker.engine.logs.drivers.options import bool_option, syslog_address, syslog_facility
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.jsonfile import PART_BYTES
 
@@ -42,7 +42,7 @@ def is_part(line: LogLine) -> bool:
 class Syslog:
     """A message for each line, ended by a newline; empty lines are not sent."""
 
-    def __init__(self, options: Mapping[str, str], about: About) -> None:
+    def __init__(self, options: Mapping[str, str], about: ContainerInfo) -> None:
         self._facility = syslog_facility(options)
         self._about = about
         self._tag = one_line(about.tag)
@@ -75,7 +75,7 @@ class Gelf:
     """A JSON object for each line; over UDP compressed and, for a long line, in chunks; over TCP ended by a zero
     byte."""
 
-    def __init__(self, options: Mapping[str, str], about: About, *, udp: bool) -> None:
+    def __init__(self, options: Mapping[str, str], about: ContainerInfo, *, udp: bool) -> None:
         self._udp = udp
         self._kind = options.get("gelf-compression-type", "gzip")
         self._level = int(options.get("gelf-compression-level", "1"))
@@ -130,10 +130,10 @@ class Gelf:
 class Fluentd:
     """`[tag, time, record, option]` for each line; the option asks for an acknowledgement if the user wants one."""
 
-    def __init__(self, options: Mapping[str, str], about: About) -> None:
+    def __init__(self, options: Mapping[str, str], about: ContainerInfo) -> None:
         self._about = about
-        self._exact = truth(options, "fluentd-sub-second-precision")
-        self._acknowledged = truth(options, "fluentd-request-ack")
+        self._exact = bool_option(options, "fluentd-sub-second-precision")
+        self._acknowledged = bool_option(options, "fluentd-request-ack")
         self._parts: dict[str, tuple[str, int]] = {}
         """By stream: the id of the line in progress, and the number of its parts so far."""
 
@@ -179,7 +179,7 @@ def chunk_name(container_id: str, time_ns: int) -> str:
 class Journald:
     """A datagram for each line: `FIELD=value` lines, or with its length in front for a value with newlines."""
 
-    def __init__(self, about: About) -> None:
+    def __init__(self, about: ContainerInfo) -> None:
         self._fields = {
             "CONTAINER_ID": about.id[:12],
             "CONTAINER_ID_FULL": about.id,

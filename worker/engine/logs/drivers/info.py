@@ -19,7 +19,7 @@ from base.gotemplate import Failed, Record, TemplateError, Unreadable, fill
 DEFAULT_TAG = "{{.ID}}"
 
 
-class About(msgspec.Struct, frozen=True):
+class ContainerInfo(msgspec.Struct, frozen=True):
     """A container, as its log driver knows it."""
 
     id: str
@@ -56,7 +56,7 @@ def _picked(options: Mapping[str, str], name: str, values: Mapping[str, str]) ->
     return {key: value for key, value in values.items() if key in names or (pattern and regex.finds(pattern, key))}
 
 
-def information(about: About) -> Record:
+def information(about: ContainerInfo) -> Record:
     """The facts for a log driver that is a plugin."""
     return Record(
         Config=_Entries(about.options),
@@ -74,7 +74,7 @@ def information(about: About) -> Record:
     )
 
 
-def tag(template: str, about: About) -> str:
+def tag(template: str, about: ContainerInfo) -> str:
     """The tag from a template. Raises InvalidArgument, in the words of Go's templates."""
     extra = _Entries(about.extra)
     known = Record(

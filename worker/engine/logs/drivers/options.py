@@ -166,7 +166,7 @@ def log_limits(options: Mapping[str, str], *, cache: bool = False) -> tuple[int,
     files = whole(options.get(f"{prefix}max-file", str(SPOOL_FILES) if cache else "1"))
     if not files:
         raise InvalidArgument(f"{prefix}max-file cannot be less than 1")
-    if truth(options, f"{prefix}compress") and not cache and not (largest and files > 1):
+    if bool_option(options, f"{prefix}compress") and not cache and not (largest and files > 1):
         raise InvalidArgument("compress cannot be true when max-file is less than 2 or max-size is not set")
     return largest, files
 
@@ -184,7 +184,7 @@ def _size(prefix: str, text: str) -> None:
         raise InvalidArgument(f"{prefix}invalid size: '{text}'")
 
 
-def truth(options: Mapping[str, str], name: str) -> bool:
+def bool_option(options: Mapping[str, str], name: str) -> bool:
     """A boolean option, false when absent. Raises InvalidArgument."""
     text = options.get(name, "")
     return bool(text) and parse_bool(name, text)
@@ -320,7 +320,7 @@ def _fluentd(options: Mapping[str, str]) -> None:
     _details(options)
     fluentd_address(options)
     for name in ("fluentd-async", "fluentd-async-connect", "fluentd-request-ack", "fluentd-sub-second-precision"):
-        truth(options, name)
+        bool_option(options, name)
     if {"fluentd-async", "fluentd-async-connect"} <= options.keys():
         raise InvalidArgument(
             "conflicting options: cannot specify both 'fluentd-async' and 'fluentd-async-connect"  # sic

@@ -19,7 +19,7 @@ from api.wire.protobuf import Message, encode
 from base.ids import hex_id
 from worker.engine.logs.drivers.connections import LOOK_S, SETTLE_S, Link
 from worker.engine.logs.drivers.formats import is_part
-from worker.engine.logs.drivers.info import About, information
+from worker.engine.logs.drivers.info import ContainerInfo, information
 from worker.engine.logs.entries import LogLine
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import ASK_S, LOG, LOGGING, Failure, Plugin, Refused
@@ -30,7 +30,7 @@ RETRY_S = 1.0
 class PluginDriver:
     """Sends a container's lines to a plugin."""
 
-    def __init__(self, name: str, about: About, finder: Finder) -> None:
+    def __init__(self, name: str, about: ContainerInfo, finder: Finder) -> None:
         self.retry_s = RETRY_S
         self._name = name
         self._about = about
@@ -57,7 +57,7 @@ class PluginDriver:
         return [self._entries.message(line) for line in lines], []
 
 
-async def _begin(plugin: Plugin, about: About, *, first: bool) -> PipeLink:
+async def _begin(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLink:
     """`first`: no other link of the container is alive."""
     directory = Path(plugin.on_host(LOGGING))
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -71,9 +71,9 @@ async def _begin(plugin: Plugin, about: About, *, first: bool) -> PipeLink:
         pipe = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOFOLLOW)
         undo.callback(os.close, pipe)
         body = {"File": f"{LOGGING}/{path.name}", "Info": information(about)}
-        answer = await plugin.post("LogDriver.StartLogging", body, ASK_S, Failure)
-        if answer.err:
-            raise Refused(f"error creating logger: {answer.err}")
+        response = await plugin.post("LogDriver.StartLogging", body, ASK_S, Failure)
+        if response.err:
+            raise Refused(f"error creating logger: {response.err}")
         undo.pop_all()
     return PipeLink(plugin, path, pipe)
 

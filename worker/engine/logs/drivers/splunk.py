@@ -19,12 +19,12 @@ from api.errors import InvalidArgument
 from base import tlsclient
 from base.clock import NS
 from worker.engine.logs.drivers.connections import SETTLE_S
-from worker.engine.logs.drivers.info import About
-from worker.engine.logs.drivers.options import truth
+from worker.engine.logs.drivers.info import ContainerInfo
+from worker.engine.logs.drivers.options import bool_option
 from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
 
-PLACE = "/services/collector/event/1.0"
+PATH = "/services/collector/event/1.0"
 BATCH = 1000
 FORMATS = ("inline", "json", "raw")
 LEVELS = range(-1, 10)
@@ -33,7 +33,7 @@ LEVELS = range(-1, 10)
 class Splunk:
     """The events. Raises InvalidArgument for an unknown format."""
 
-    def __init__(self, options: Mapping[str, str], about: About) -> None:
+    def __init__(self, options: Mapping[str, str], about: ContainerInfo) -> None:
         self._kind = options.get("splunk-format", "inline")
         if self._kind not in FORMATS:
             raise InvalidArgument(f"unknown format specified {self._kind}, supported formats are inline, json and raw")
@@ -76,9 +76,9 @@ class Collector:
         parts = urlsplit(options["splunk-url"])
         if parts.scheme not in ("http", "https") or not parts.netloc or parts.path.strip("/") or parts.query:
             raise InvalidArgument("splunk: expected format scheme://dns_name_or_ip:port for splunk-url")
-        self._url = f"{parts.scheme}://{parts.netloc}{PLACE}"
+        self._url = f"{parts.scheme}://{parts.netloc}{PATH}"
         self._headers = {"Authorization": f"Splunk {options['splunk-token']}"}
-        if truth(options, "splunk-index-acknowledgment"):
+        if bool_option(options, "splunk-index-acknowledgment"):
             self._headers["X-Splunk-Request-Channel"] = str(uuid.uuid4())
         level = options.get("splunk-gzip-level", "-1")
         if level not in map(str, LEVELS):
@@ -86,12 +86,12 @@ class Collector:
                 f"not supported level '{level}' for splunk-gzip-level (supported values between -1 and 9)"
             )
         self._level = 6 if level == "-1" else int(level)
-        self._gzip = truth(options, "splunk-gzip")
+        self._gzip = bool_option(options, "splunk-gzip")
         self._authorities = options.get("splunk-capath", "")
-        self._verify = not truth(options, "splunk-insecureskipverify")
+        self._verify = not bool_option(options, "splunk-insecureskipverify")
         self._name = options.get("splunk-caname") or None
         self._context: ssl.SSLContext | None = None
-        self.checked = truth({"splunk-verify-connection": "true", **options}, "splunk-verify-connection")
+        self.checked = bool_option({"splunk-verify-connection": "true", **options}, "splunk-verify-connection")
         """Whether the collector must answer before a container starts."""
 
     async def check(self) -> None:

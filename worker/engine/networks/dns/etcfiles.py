@@ -113,10 +113,10 @@ def reachable(servers: Iterable[str], *, ipv6: bool) -> tuple[str, ...]:
     )
 
 
-def usable_upstreams(host: Resolver, wished: Sequence[str], *, ipv6: bool = False) -> tuple[str, ...]:
+def usable_upstreams(host: Resolver, requested: Sequence[str], *, ipv6: bool = False) -> tuple[str, ...]:
     """Servers for a container's own resolv.conf: the requested servers, or the host's servers that the container can
     reach."""
-    return tuple(wished) or reachable(host.servers, ipv6=ipv6) or FALLBACK_SERVERS
+    return tuple(requested) or reachable(host.servers, ipv6=ipv6) or FALLBACK_SERVERS
 
 
 def container_resolver(

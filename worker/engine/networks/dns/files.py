@@ -15,7 +15,14 @@ from base import smallfiles
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.dns import etcfiles
 from worker.engine.networks.dns.table import NameTable
-from worker.engine.networks.model import CONTAINER, GATE, GATEWAY_NETWORK, HOST, EndpointRecord, SandboxRecord
+from worker.engine.networks.model import (
+    CONTAINER,
+    GATEWAY_NETWORK,
+    HOST,
+    INGRESS_SANDBOX,
+    EndpointRecord,
+    SandboxRecord,
+)
 from worker.engine.networks.sanitize import one_line
 
 _DIGEST = "resolv.conf.hash"
@@ -130,10 +137,10 @@ def only_host_reaches(record: SandboxRecord, config: NetworkConfig) -> bool:
     """Whether a container can reach other networks, but none of its name servers. Such servers are on the host's
     loopback or on a link of the host, or have only IPv6 addresses. Then the embedded DNS has to forward the container's
     questions."""
-    if not record.owned or record.container_id == GATE or record.way_out is None:
+    if not record.owned or record.container_id == INGRESS_SANDBOX or record.way_out is None:
         return False
-    if wished := record.dns or config.dns:
-        return all("%" in server for server in wished)
+    if requested := record.dns or config.dns:
+        return all("%" in server for server in requested)
     host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))
     return bool(host.servers) and not etcfiles.reachable(_behind_resolved(host, config).servers, ipv6=_has_ipv6(record))
 

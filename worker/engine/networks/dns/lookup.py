@@ -13,7 +13,7 @@ CONNECTIONS_WAITING_MAX = 64
 """TCP connections of a container that no process has accepted yet."""
 
 
-class Asked(msgspec.Struct, array_like=True):
+class LookupRequest(msgspec.Struct, array_like=True):
     """See `dns.Question`."""
 
     number: int
@@ -22,7 +22,7 @@ class Asked(msgspec.Struct, array_like=True):
     address: str
 
 
-class Found(msgspec.Struct, array_like=True):
+class LookupResponse(msgspec.Struct, array_like=True):
     """See `dns.answer`."""
 
     number: int

@@ -8,23 +8,23 @@ from pathlib import Path
 
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.dns.files import upstreams
-from worker.engine.networks.dns.lookup import Asked, Found
+from worker.engine.networks.dns.lookup import LookupRequest, LookupResponse
 from worker.engine.networks.dns.serverlink import DnsServers
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.sandbox import plan as sandbox_plan
-from worker.engine.networks.sandbox.store import SandboxBook
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.sandbox.store import SandboxStore
+from worker.engine.networks.store import NetworkStore
 
 
-class Answering:
+class EmbeddedResolver:
     """One per controller."""
 
     def __init__(
-        self, catalog: Catalog, book: SandboxBook, config: NetworkConfig, overlays: Overlays, run: Path
+        self, catalog: NetworkStore, sandboxes: SandboxStore, config: NetworkConfig, overlays: Overlays, run: Path
     ) -> None:
         self._catalog = catalog
-        self._book = book
+        self._sandbox_store = sandboxes
         self._config = config
         self._overlays = overlays
         self._servers = DnsServers(run)
@@ -32,7 +32,7 @@ class Answering:
     async def serve(self, record: SandboxRecord) -> None:
         """Start a server in the sandbox's namespace, in place of an earlier server."""
         container_id = record.container_id
-        await self._servers.start(record.id, Path(record.netns), lambda asked: self._answer(container_id, asked))
+        await self._servers.start(record.id, Path(record.netns), lambda request: self._respond(container_id, request))
 
     async def stop(self, record: SandboxRecord) -> None:
         """Idempotent."""
@@ -45,15 +45,15 @@ class Answering:
     async def close(self) -> None:
         await self._servers.close()
 
-    def _answer(self, container_id: str, asked: Asked) -> Found:
-        addresses = self._lookup(container_id, asked.name) if asked.name else None
-        name = self._reverse(container_id, asked.address) if asked.address else None
+    def _respond(self, container_id: str, request: LookupRequest) -> LookupResponse:
+        addresses = self._lookup(container_id, request.name) if request.name else None
+        name = self._reverse(container_id, request.address) if request.address else None
         known = addresses is not None or name is not None
-        return Found(asked.number, addresses, name, [] if known else list(self._upstreams(container_id)))
+        return LookupResponse(request.number, addresses, name, [] if known else list(self._upstreams(container_id)))
 
     def _named(self, container_id: str) -> SandboxRecord | None:
         """The container's place now; none on the default bridge, where containers have no names."""
-        now = self._book.get(container_id)
+        now = self._sandbox_store.get(container_id)
         return now if now is not None and sandbox_plan.needs_dns(now, self._catalog) else None
 
     def _lookup(self, container_id: str, name: str) -> list[str] | None:
@@ -62,16 +62,16 @@ class Answering:
             return None
         # The managers' answer counts first. This host alone knows a task that is just starting.
         found = self._overlays.lookup(now, name)
-        return found or self._book.names.lookup(now, name) or found
+        return found or self._sandbox_store.names.lookup(now, name) or found
 
     def _reverse(self, container_id: str, address: str) -> str | None:
         now = self._named(container_id)
         if now is None:
             return None
-        return self._overlays.reverse(now, address) or self._book.names.reverse(now, address)
+        return self._overlays.reverse(now, address) or self._sandbox_store.names.reverse(now, address)
 
     def _upstreams(self, container_id: str) -> Sequence[str]:
-        now = self._book.get(container_id)
+        now = self._sandbox_store.get(container_id)
         if now is None or now.way_out is None:
             return ()
         return upstreams(now, self._config)

@@ -47,7 +47,7 @@ class Question(msgspec.Struct, frozen=True):
     """A question that this server has to look up. Without a name and an address, it is about neither."""
 
     message: dns.message.Message
-    asked: dns.rrset.RRset
+    rrset: dns.rrset.RRset
     name: str = ""
     """A name that may be a container's."""
     address: str = ""
@@ -70,15 +70,19 @@ def read(wire: bytes) -> Question | Reply:
         return Reply(b"")
     if message.opcode() != dns.opcode.QUERY or len(message.question) != 1:
         return Reply(_failure(message, dns.rcode.NOTIMP))
-    (asked,) = message.question
-    if asked.rdclass != dns.rdataclass.IN:
-        return Question(message, asked)
-    if asked.rdtype != dns.rdatatype.PTR:
-        return Question(message, asked, name=b".".join(asked.name.labels[:-1]).decode(errors="replace"))
+    (question_rrset,) = message.question
+    if question_rrset.rdclass != dns.rdataclass.IN:
+        return Question(message, question_rrset)
+    if question_rrset.rdtype != dns.rdatatype.PTR:
+        return Question(
+            message, question_rrset, name=b".".join(question_rrset.name.labels[:-1]).decode(errors="replace")
+        )
     try:
-        return Question(message, asked, address=str(ip_address(dns.reversename.to_address(asked.name))))
+        return Question(
+            message, question_rrset, address=str(ip_address(dns.reversename.to_address(question_rrset.name)))
+        )
     except (dns.exception.DNSException, ValueError):
-        return Question(message, asked)
+        return Question(message, question_rrset)
 
 
 def answer(
@@ -95,7 +99,7 @@ def answer(
     if addresses is None and name is None:
         return Forward(_failure(message, dns.rcode.SERVFAIL))
     response = _response(message)
-    response.answer.extend(_records(question.asked, addresses or (), name, chance))
+    response.answer.extend(_records(question.rrset, addresses or (), name, chance))
     size = max(UDP_BYTES_MIN, message.payload) if udp else MESSAGE_BYTES_MAX
     return Reply(response.to_wire(max_size=size, prefer_truncation=True))
 
@@ -106,18 +110,20 @@ def failure(question: Question) -> bytes:
 
 
 def _records(
-    asked: dns.rrset.RRset, addresses: Sequence[str], name: str | None, chance: random.Random
+    question_rrset: dns.rrset.RRset, addresses: Sequence[str], name: str | None, chance: random.Random
 ) -> list[dns.rrset.RRset]:
     """Empty for a known name without a record of the asked type."""
     if name is not None:
         found = dns_name(name)
-        return [dns.rrset.from_text(asked.name, TTL_S, "IN", "PTR", found.to_text())] if found is not None else []
-    word = {dns.rdatatype.A: "A", dns.rdatatype.AAAA: "AAAA"}.get(asked.rdtype, "")
+        return (
+            [dns.rrset.from_text(question_rrset.name, TTL_S, "IN", "PTR", found.to_text())] if found is not None else []
+        )
+    word = {dns.rdatatype.A: "A", dns.rdatatype.AAAA: "AAAA"}.get(question_rrset.rdtype, "")
     fitting = [address for address in addresses if word == ("AAAA" if ":" in address else "A")]
     if not fitting:
         return []
     chance.shuffle(fitting)
-    return [dns.rrset.from_text(asked.name, TTL_S, "IN", word, *fitting)]
+    return [dns.rrset.from_text(question_rrset.name, TTL_S, "IN", word, *fitting)]
 
 
 def dns_name(text: str) -> dns.name.Name | None:

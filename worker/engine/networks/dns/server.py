@@ -23,7 +23,7 @@ from typing import Any, cast
 import msgspec
 
 from base.supervise import TaskOwner
-from worker.engine.networks.dns.lookup import CONNECTIONS_WAITING_MAX, Asked, Found
+from worker.engine.networks.dns.lookup import CONNECTIONS_WAITING_MAX, LookupRequest, LookupResponse
 from worker.engine.networks.dns.lookup import MESSAGE_BYTES_MAX as LOOKUP_BYTES_MAX
 from worker.engine.networks.dns.responses import (
     MESSAGE_BYTES_MAX,
@@ -51,7 +51,7 @@ UPSTREAM_S = 2.0
 UPSTREAMS_MAX = 3
 TCP_IDLE_S = 10.0
 
-Then = Callable[[Found], None]
+Then = Callable[[LookupResponse], None]
 
 
 class DnsServer(asyncio.DatagramProtocol):
@@ -60,8 +60,8 @@ class DnsServer(asyncio.DatagramProtocol):
     def __init__(self, daemon: socket.socket) -> None:
         """`daemon`: the connection for look-ups."""
         self._daemon = daemon
-        self._decoder = msgspec.msgpack.Decoder(Found)
-        self._asked: dict[int, Then] = {}
+        self._decoder = msgspec.msgpack.Decoder(LookupResponse)
+        self._pending: dict[int, Then] = {}
         self._number = 0
         self._chance = random.Random()
         self._owner = TaskOwner("dns")
@@ -75,7 +75,7 @@ class DnsServer(asyncio.DatagramProtocol):
     async def serve(self, udp: socket.socket, tcp: socket.socket) -> None:
         """Until the daemon hangs up. Takes all sockets over."""
         loop = asyncio.get_running_loop()
-        loop.add_reader(self._daemon.fileno(), self._told)
+        loop.add_reader(self._daemon.fileno(), self._on_response)
         await loop.create_datagram_endpoint(lambda: self, sock=udp)
         self._tcp = await asyncio.start_server(self._client, sock=tcp, backlog=CONNECTIONS_WAITING_MAX)
         await self._left.wait()
@@ -92,12 +92,12 @@ class DnsServer(asyncio.DatagramProtocol):
         """Have the daemon look something up. `then` is not called if the daemon is too busy."""
         self._number += 1
         with suppress(OSError):
-            self._daemon.send(msgspec.msgpack.encode(Asked(self._number, question.name, question.address)))
-            self._asked[self._number] = then
-            if len(self._asked) > QUESTIONS_MAX:
-                del self._asked[next(iter(self._asked))]
+            self._daemon.send(msgspec.msgpack.encode(LookupRequest(self._number, question.name, question.address)))
+            self._pending[self._number] = then
+            if len(self._pending) > QUESTIONS_MAX:
+                del self._pending[next(iter(self._pending))]
 
-    def _told(self) -> None:
+    def _on_response(self) -> None:
         try:
             data = self._daemon.recv(LOOKUP_BYTES_MAX)
         except BlockingIOError:
@@ -109,7 +109,7 @@ class DnsServer(asyncio.DatagramProtocol):
             self._left.set()
             return
         found = self._decoder.decode(data)
-        if then := self._asked.pop(found.number, None):
+        if then := self._pending.pop(found.number, None):
             then(found)
 
     # --- UDP --------------------------------------------------------------------------------------------------
@@ -125,12 +125,12 @@ class DnsServer(asyncio.DatagramProtocol):
         if isinstance(question, Reply):
             self._send(question.wire, addr)
         else:
-            self._ask(question, lambda found: self._answer_datagram(question, data, addr, found))
+            self._ask(question, lambda found: self._serve_datagram(question, data, addr, found))
 
     def error_received(self, exc: Exception) -> None:
         log.debug("dns datagram lost error=%s", exc)
 
-    def _answer_datagram(self, question: Question, data: bytes, addr: Any, found: Found) -> None:
+    def _serve_datagram(self, question: Question, data: bytes, addr: Any, found: LookupResponse) -> None:
         todo = answer(question, found.addresses, found.name, self._chance, udp=True)
         if isinstance(todo, Reply):
             self._send(todo.wire, addr)
@@ -162,7 +162,7 @@ class DnsServer(asyncio.DatagramProtocol):
                 async with asyncio.timeout(TCP_IDLE_S):
                     (length,) = struct.unpack(">H", await reader.readexactly(2))
                     data = await reader.readexactly(length)
-                if not (wire := await self._answer_client(data)):
+                if not (wire := await self._serve_client(data)):
                     return
                 writer.write(struct.pack(">H", len(wire)) + wire)
                 await writer.drain()
@@ -172,7 +172,7 @@ class DnsServer(asyncio.DatagramProtocol):
             self._clients -= 1
             writer.close()
 
-    async def _answer_client(self, data: bytes) -> bytes:
+    async def _serve_client(self, data: bytes) -> bytes:
         question = read(data)
         if isinstance(question, Reply):
             return question.wire
@@ -180,7 +180,7 @@ class DnsServer(asyncio.DatagramProtocol):
         self._ask(question, lambda found: None if looked_up.done() else looked_up.set_result(found))
         try:
             async with asyncio.timeout(UPSTREAM_S):
-                found: Found = await looked_up
+                found: LookupResponse = await looked_up
         except TimeoutError:
             return failure(question)
         todo = answer(question, found.addresses, found.name, self._chance, udp=False)

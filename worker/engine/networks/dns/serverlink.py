@@ -22,7 +22,13 @@ import msgspec
 from base.offload import Pool
 from base.unprivileged import Unprivileged, User
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
-from worker.engine.networks.dns.lookup import ADDRESSES_MAX, CONNECTIONS_WAITING_MAX, MESSAGE_BYTES_MAX, Asked, Found
+from worker.engine.networks.dns.lookup import (
+    ADDRESSES_MAX,
+    CONNECTIONS_WAITING_MAX,
+    MESSAGE_BYTES_MAX,
+    LookupRequest,
+    LookupResponse,
+)
 from worker.engine.networks.firewall import rules
 from worker.engine.networks.kernel.nft import apply_here, remove_here
 from worker.engine.syscalls import netns
@@ -31,7 +37,7 @@ log = logging.getLogger(__name__)
 
 RELEASE_S = 5.0
 """Time for the process to close a container's sockets."""
-Answer = Callable[[Asked], Found]
+Answer = Callable[[LookupRequest], LookupResponse]
 
 
 def open_sockets(namespace: Path) -> tuple[socket.socket, socket.socket]:
@@ -82,7 +88,7 @@ class DnsServers:
         )
         self._started = False
         self._control: socket.socket | None = None
-        self._decoder = msgspec.msgpack.Decoder(Asked)
+        self._decoder = msgspec.msgpack.Decoder(LookupRequest)
 
     async def start(self, key: str, namespace: Path, answer: Answer) -> None:
         """Start a server inside `namespace`, in place of an earlier server with this key. Raises OSError, Internal."""
@@ -144,7 +150,7 @@ class DnsServers:
     def _offer(self, served: _Served) -> None:
         served.questions, served.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         served.questions.setblocking(False)
-        asyncio.get_running_loop().add_reader(served.questions.fileno(), self._asked, served)
+        asyncio.get_running_loop().add_reader(served.questions.fileno(), self._on_request, served)
         self._waiting.append(served)
         self._send()
 
@@ -179,7 +185,7 @@ class DnsServers:
             served.theirs.close()
             served.theirs = None
 
-    def _asked(self, served: _Served) -> None:
+    def _on_request(self, served: _Served) -> None:
         """The process asks for a container."""
         questions = served.questions
         assert questions is not None

@@ -9,7 +9,7 @@ from pathlib import Path
 from api.errors import Internal
 from base.offload import Pool
 from worker.engine.networks.firewall import foreignrules, legacy
-from worker.engine.networks.firewall.foreignrules import Chain, Place, Step
+from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 from worker.engine.networks.kernel.nft import Nft
 from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.model import NetworkRecord
@@ -27,7 +27,7 @@ class Firewalls:
         self._own = own
         self._nft = nft
         self._pool = pool
-        self._states: Mapping[Place, bytes] = {}
+        self._states: Mapping[ForeignChain, bytes] = {}
         """Of the older iptables, when we last looked."""
         self._failures: dict[str, str] = {}
         self.deciding: frozenset[str] = frozenset()
@@ -37,27 +37,29 @@ class Firewalls:
     async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
         deciding = {
-            place.family
-            for place in foreignrules.PLACES
-            if await self._tried(f"nft {place.address}", self._by_nft, place, networks)
+            foreign_chain.family
+            for foreign_chain in foreignrules.FOREIGN_CHAINS
+            if await self._tried(f"nft {foreign_chain.address}", self._by_nft, foreign_chain, networks)
         }
-        for place in await self._pool.run(_older):
-            if await self._tried(f"iptables-legacy {place.address}", self._by_iptables, place, networks):
-                deciding.add(place.family)
+        for foreign_chain in await self._pool.run(_older):
+            if await self._tried(
+                f"iptables-legacy {foreign_chain.address}", self._by_iptables, foreign_chain, networks
+            ):
+                deciding.add(foreign_chain.family)
         self._states = await self._pool.run(_states)
         self.deciding = frozenset(deciding)
 
     async def _tried(
         self,
         name: str,
-        work: Callable[[Place, Sequence[NetworkRecord]], Awaitable[bool]],
-        place: Place,
+        work: Callable[[ForeignChain, Sequence[NetworkRecord]], Awaitable[bool]],
+        foreign_chain: ForeignChain,
         networks: Sequence[NetworkRecord],
     ) -> bool:
         """Returns whether this firewall decides on all packets that are forwarded."""
         failure, decides = "", False
         try:
-            decides = await work(place, networks)
+            decides = await work(foreign_chain, networks)
         except Internal as error:
             failure = error.message
         if failure and failure != self._failures.get(name):
@@ -70,41 +72,43 @@ class Firewalls:
         thread takes to start."""
         return _states() != self._states
 
-    async def _by_nft(self, place: Place, networks: Sequence[NetworkRecord]) -> bool:
-        theirs = await self._chain(place, place.chain)
+    async def _by_nft(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
+        theirs = await self._chain(foreign_chain, foreign_chain.chain)
         if theirs is None:
             return False
-        others = {name: await self._chain(place, name) for name in (self._own, *theirs.calls())}
+        others = {name: await self._chain(foreign_chain, name) for name in (self._own, *theirs.calls())}
         known = {name: each for name, each in others.items() if each}
-        step = await self._decide(place, networks, theirs, known)
+        step = await self._decide(foreign_chain, networks, theirs, known)
         if step is not None:
-            await self._nft.run(foreignrules.as_nft(place, step))
+            await self._nft.run(foreignrules.as_nft(foreign_chain, step))
         return foreignrules.decides(theirs, _refusing(known))
 
-    async def _chain(self, place: Place, name: str) -> Chain | None:
+    async def _chain(self, foreign_chain: ForeignChain, name: str) -> Chain | None:
         try:
-            return foreignrules.read(await self._nft.run(f"list chain {place.address} {name}", json=True))
+            return foreignrules.read(await self._nft.run(f"list chain {foreign_chain.address} {name}", json=True))
         except Internal:
             return None  # this host has no such chain
 
-    async def _by_iptables(self, place: Place, networks: Sequence[NetworkRecord]) -> bool:
-        listing = await self._pool.run(legacy.listed, place)
-        theirs = legacy.read(listing, place.chain)
+    async def _by_iptables(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
+        listing = await self._pool.run(legacy.listed, foreign_chain)
+        theirs = legacy.read(listing, foreign_chain.chain)
         others = {name: legacy.read(listing, name) for name in (self._own, *theirs.calls())}
-        step = await self._decide(place, networks, theirs, others)
+        step = await self._decide(foreign_chain, networks, theirs, others)
         if step is not None:
-            await self._pool.run(legacy.perform, place, step)
+            await self._pool.run(legacy.perform, foreign_chain, step)
         return foreignrules.decides(theirs, _refusing(others))
 
     async def _decide(
-        self, place: Place, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
+        self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
     ) -> Step | None:
         apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
-        rules = foreignrules.wanted(place, networks, apart)
+        rules = foreignrules.wanted(foreign_chain, networks, apart)
         now = others.get(self._own, Chain(False, ()))
-        step = foreignrules.decide(place, theirs, _refusing(others), self._own, now, rules)
+        step = foreignrules.decide(foreign_chain, theirs, _refusing(others), self._own, now, rules)
         if step is not None:
-            log.info("our chain in another program's firewall is put right chain='%s %s'", place.address, self._own)
+            log.info(
+                "our chain in another program's firewall is put right chain='%s %s'", foreign_chain.address, self._own
+            )
         return step
 
 
@@ -112,13 +116,13 @@ def _refusing(others: Mapping[str, Chain]) -> list[str]:
     return [name for name, chain in others.items() if chain.refuses_all() and not name.startswith(foreignrules.OWN)]
 
 
-def _older() -> list[Place]:
-    return [place for place in foreignrules.PLACES if legacy.present(place)]
+def _older() -> list[ForeignChain]:
+    return [foreign_chain for foreign_chain in foreignrules.FOREIGN_CHAINS if legacy.present(foreign_chain)]
 
 
-def _states() -> dict[Place, bytes]:
+def _states() -> dict[ForeignChain, bytes]:
     try:
-        return {place: legacy.state(place) for place in _older()}
+        return {foreign_chain: legacy.state(foreign_chain) for foreign_chain in _older()}
     except OSError as error:
         log.debug("a firewall can't be watched error=%s", error)
         return {}

@@ -21,7 +21,7 @@ from worker.engine.networks.kernel.rtnl import LinkSeen
 from worker.engine.networks.model import NetworkRecord
 
 
-class Place(msgspec.Struct, frozen=True):
+class ForeignChain(msgspec.Struct, frozen=True):
     """A chain of another program that sees every forwarded packet."""
 
     family: str
@@ -36,10 +36,10 @@ class Place(msgspec.Struct, frozen=True):
         return f"{self.family} {self.table}"
 
 
-PLACES = (
-    Place("ip", "filter", "FORWARD"),
-    Place("ip6", "filter", "FORWARD"),
-    Place("inet", "firewalld", "filter_FORWARD", first=True),
+FOREIGN_CHAINS = (
+    ForeignChain("ip", "filter", "FORWARD"),
+    ForeignChain("ip6", "filter", "FORWARD"),
+    ForeignChain("inet", "firewalld", "filter_FORWARD", first=True),
 )
 """Of iptables, where dockerd and ufw write, too; and of firewalld."""
 
@@ -125,14 +125,14 @@ def ways_out(routes: str, routes6: str) -> set[str]:
     return found | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
 
 
-def wanted(place: Place, bridges: Iterable[NetworkRecord], others: Iterable[str]) -> list[str]:
+def wanted(foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others: Iterable[str]) -> list[str]:
     """The rules of our chain in the form of a listing. `others`: see `apart`."""
-    known = [record for record in bridges if record.ipv6 or place.family != "ip6"]
+    known = [record for record in bridges if record.ipv6 or foreign_chain.family != "ip6"]
     if not known:
         return []
 
     def rule(side: str, record: NetworkRecord) -> str:
-        only4 = "meta nfproto ipv4 " if place.family == "inet" and not record.ipv6 else ""
+        only4 = "meta nfproto ipv4 " if foreign_chain.family == "inet" and not record.ipv6 else ""
         return f"{only4}{side} {quote.link(record.bridge)} accept"
 
     return [
@@ -156,7 +156,7 @@ class Step(msgspec.Struct, frozen=True):
 
 
 def decide(
-    place: Place, theirs: Chain, refusing: Collection[str], own: str, now: Chain, rules: Sequence[str]
+    foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str], own: str, now: Chain, rules: Sequence[str]
 ) -> Step | None:
     """The changes that a place needs; None if nothing has to change.
 
@@ -167,8 +167,8 @@ def decide(
         rules: wanted content of our chain.
     """
     mine = tuple(handle for text, handle in theirs.rules if _called(text) == own)
-    limit = _limit(place, theirs, refusing)
-    if not rules or not (place.first or theirs.refuses or limit is not None):
+    limit = _limit(foreign_chain, theirs, refusing)
+    if not rules or not (foreign_chain.first or theirs.refuses or limit is not None):
         return Step(own, (), mine) if mine or now.rules else None
     order = [handle for _, handle in theirs.rules]
     in_time = len(mine) == 1 and (limit is None or order.index(mine[0]) < order.index(limit))
@@ -177,14 +177,14 @@ def decide(
     return Step(own, tuple(rules), mine, limit)
 
 
-def as_nft(place: Place, step: Step) -> str:
+def as_nft(foreign_chain: ForeignChain, step: Step) -> str:
     """The commands of a step."""
-    chain, call = f"chain {place.address} {step.own}", f"rule {place.address} {place.chain}"
+    chain, call = f"chain {foreign_chain.address} {step.own}", f"rule {foreign_chain.address} {foreign_chain.chain}"
     uncalled = [f"delete {call} handle {handle}" for handle in step.calls]
     if not step.rules:
         return "\n".join((*uncalled, f"add {chain}", f"flush {chain}", f"delete {chain}"))
     where = f"add {call}" if step.before is None else f"insert {call} handle {step.before}"
-    rules = (f"add rule {place.address} {step.own} {text}" for text in step.rules)
+    rules = (f"add rule {foreign_chain.address} {step.own} {text}" for text in step.rules)
     return "\n".join((f"add {chain}", f"flush {chain}", *rules, *uncalled, f"{where} jump {step.own}"))
 
 
@@ -198,11 +198,11 @@ def decides(theirs: Chain, refusing: Collection[str]) -> bool:
     return theirs.refuses
 
 
-def _limit(place: Place, theirs: Chain, refusing: Collection[str]) -> int | None:
+def _limit(foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str]) -> int | None:
     """The rule before which our call must come; None if only the policy rejects packets."""
     for text, handle in theirs.rules:
         called = _called(text)
-        if place.first and not called.startswith(OWN):
+        if foreign_chain.first and not called.startswith(OWN):
             return handle
         if text in REFUSALS or called in refusing:
             return handle

@@ -32,7 +32,7 @@ LOOK_AGAIN_S = 0.1
 NAMED_MAX = 5
 """Differences that a log message lists."""
 
-_THEIRS = {place.table for place in foreignrules.PLACES}
+_THEIRS = {place.table for place in foreignrules.FOREIGN_CHAINS}
 _HEAD = re.compile(r"^\t(?:chain|map|set) (\S+) \{\n", re.MULTILINE)
 
 
@@ -95,7 +95,7 @@ class HostRules:
             if outward != self._outward:
                 await self._bring(outward, without)
 
-    async def _write_anew(self, *, without: Sequence[PublishedPort] = ()) -> None:
+    async def _rewrite(self, *, without: Sequence[PublishedPort] = ()) -> None:
         """Replace our tables, because another program has changed them."""
         async with self._writing:
             self._written = None
@@ -175,7 +175,7 @@ class HostRules:
             await self._nft.run(commands)
         except Internal as error:
             log.warning("rules are not as we left them, written anew table=%s error=%s", self.table, error)
-            await self._write_anew(without=without)
+            await self._rewrite(without=without)
 
     def concerns(self, change: Change) -> bool:
         """Whether a change calls for a check at once. The regular check finds additions to our own tables."""
@@ -204,7 +204,7 @@ class HostRules:
         names = sorted(name for name, _, _ in wrong)
         text = ", ".join(names[:NAMED_MAX]) + (" ..." if len(names) > NAMED_MAX else "")
         log.warning("rules were changed by others, written anew table=%s what='%s'", self.table, text)
-        await self._write_anew()
+        await self._rewrite()
         return text
 
     async def _differences(self) -> set[tuple[str, str, str]]:

@@ -15,7 +15,7 @@ import subprocess
 from pathlib import Path
 
 from api.errors import Internal
-from worker.engine.networks.firewall.foreignrules import Chain, Place, Step
+from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 
 _NAMES = {"ip": Path("/proc/thread-self/net/ip_tables_names"), "ip6": Path("/proc/thread-self/net/ip6_tables_names")}
 _PROGRAMS = {"ip": "iptables-legacy", "ip6": "ip6tables-legacy"}
@@ -28,11 +28,11 @@ _RULE = re.compile(r'(?P<side>[io])ifname "(?P<link>[^"]+)" (?P<verdict>accept|r
 _ENDS = {"-j ACCEPT": "accept", "-j DROP": "drop", "-j RETURN": "return"}
 
 
-def present(place: Place) -> bool:
+def present(foreign_chain: ForeignChain) -> bool:
     """Whether this host uses such a table."""
-    names = _NAMES.get(place.family)
+    names = _NAMES.get(foreign_chain.family)
     try:
-        return names is not None and place.table in names.read_text().split()
+        return names is not None and foreign_chain.table in names.read_text().split()
     except OSError:  # a kernel without
         return False
 
@@ -57,29 +57,29 @@ def _words(rule: str) -> str:
     return {"-j": "jump ", "-g": "goto "}.get(verb, "? ") + chain
 
 
-def as_restored(place: Place, step: Step) -> str:
+def as_restored(foreign_chain: ForeignChain, step: Step) -> str:
     """Input for `iptables-restore --noflush` that carries out a step in one transaction. Pure."""
-    uncalled = [f"-D {place.chain} -j {step.own}"] * len(step.calls)
+    uncalled = [f"-D {foreign_chain.chain} -j {step.own}"] * len(step.calls)
     lines = ["*filter", f":{step.own} - [0:0]"]
     if step.rules:
         found = filter(None, map(_RULE.fullmatch, step.rules))
         lines += [f'-A {step.own} -{each["side"]} "{each["link"]}" -j {each["verdict"].upper()}' for each in found]
         number = step.before - sum(call < step.before for call in step.calls) if step.before is not None else 0
-        where = f"-I {place.chain} {number}" if number else f"-A {place.chain}"
+        where = f"-I {foreign_chain.chain} {number}" if number else f"-A {foreign_chain.chain}"
         lines += [*uncalled, f"{where} -j {step.own}"]
     else:
         lines += [*uncalled, f"-X {step.own}"]
     return "\n".join((*lines, "COMMIT", ""))
 
 
-def listed(place: Place) -> str:
+def listed(foreign_chain: ForeignChain) -> str:
     """All rules of the table. Blocking. Raises Internal."""
-    return _run([_PROGRAMS[place.family], "-w", "-S"])
+    return _run([_PROGRAMS[foreign_chain.family], "-w", "-S"])
 
 
-def perform(place: Place, step: Step) -> None:
+def perform(foreign_chain: ForeignChain, step: Step) -> None:
     """Blocking. Raises Internal."""
-    _run([f"{_PROGRAMS[place.family]}-restore", "-w", "--noflush"], as_restored(place, step))
+    _run([f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], as_restored(foreign_chain, step))
 
 
 def _run(command: list[str], text: str = "") -> str:
@@ -97,10 +97,10 @@ def _run(command: list[str], text: str = "") -> str:
     return done.stdout
 
 
-def state(place: Place) -> bytes:
+def state(foreign_chain: ForeignChain) -> bytes:
     """Positions and lengths of the table's chains. Raises OSError."""
-    family, level = _LEVELS[place.family]
-    buffer = ctypes.create_string_buffer(struct.pack("32s52x", place.table.encode()), _INFO_BYTES)
+    family, level = _LEVELS[foreign_chain.family]
+    buffer = ctypes.create_string_buffer(struct.pack("32s52x", foreign_chain.table.encode()), _INFO_BYTES)
     size = ctypes.c_uint32(_INFO_BYTES)
     with socket.socket(family, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.IPPROTO_RAW) as asking:
         library = ctypes.CDLL(None, use_errno=True)

@@ -49,7 +49,7 @@ def changes(data: bytes) -> Iterator[Change]:
         at += (length + 3) & ~3
 
 
-class Guard:
+class RuleWatcher:
     """Calls `noticed` from the event loop after each change that `concerns` us. `open` must run in the host's
     namespace."""
 

@@ -50,8 +50,8 @@ def leads_to(entry: bytes, backends: Collection[str], *, udp: bool = False) -> b
     whole = attributes(entry)
     original, reply = attributes(whole.get(_ORIGINAL, b"")), attributes(whole.get(_REPLY, b""))
     protocol = attributes(original.get(_PROTO, b"")).get(_NUMBER, b"")
-    asked, answering = attributes(original.get(_IP, b"")), attributes(reply.get(_IP, b""))
-    target = asked.get(_V4_TARGET) or asked.get(_V6_TARGET, b"")
+    forward, answering = attributes(original.get(_IP, b"")), attributes(reply.get(_IP, b""))
+    target = forward.get(_V4_TARGET) or forward.get(_V6_TARGET, b"")
     answers = answering.get(_V4_SOURCE) or answering.get(_V6_SOURCE, b"")
     if (udp and protocol != bytes((socket.IPPROTO_UDP,))) or len(answers) not in (4, 16) or answers == target:
         return b""

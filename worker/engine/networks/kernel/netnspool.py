@@ -22,7 +22,7 @@ SPARES_MAX = 8
 """Further containers wait for a namespace of their own."""
 
 
-class Spares:
+class NetnsPool:
     """Each is for the next container that starts."""
 
     def __init__(self) -> None:

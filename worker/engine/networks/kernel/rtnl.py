@@ -126,19 +126,19 @@ class RouteSocket:
         self._sequence += 1
         header = struct.pack("=IHHII", 16 + len(body), kind, _REQUEST | _ACK | flags, self._sequence, 0)
         self._socket.send(header + body)
-        told = b""
+        reply = b""
         while True:
-            answer = self._socket.recv(_RECEIVE_BYTES)
-            _, answered, _, sequence, _ = struct.unpack_from("=IHHII", answer)
+            response = self._socket.recv(_RECEIVE_BYTES)
+            _, answered, _, sequence, _ = struct.unpack_from("=IHHII", response)
             if sequence != self._sequence:
                 continue
             if answered != _ERROR:
-                told = answer[16:]
+                reply = response[16:]
                 continue
-            (code,) = struct.unpack_from("=i", answer, 16)
+            (code,) = struct.unpack_from("=i", response, 16)
             if code:
                 raise OSError(-code, f"{what}: {os.strerror(-code)}")
-            return told
+            return reply
 
     def add_link(self, name: str, kind: str, *, mtu: int = 0) -> None:
         """Add a link of a kind without required options: bridge, dummy, ifb."""
@@ -240,8 +240,8 @@ class RouteSocket:
         self._request(_SETLINK, 0, body, f"set the address of link {index}")
 
     def _about(self, index: int) -> dict[int, bytes]:
-        told = self._request(_GETLINK, 0, _link_header(0, index), f"look at link {index}")
-        return attributes(told[len(_link_header()) :])
+        reply = self._request(_GETLINK, 0, _link_header(0, index), f"look at link {index}")
+        return attributes(reply[len(_link_header()) :])
 
     def add_veth(self, name: str, *, peer: str, peer_mac: str, peer_netns: int, master: int, mtu: int) -> None:
         """A pair: `name` here, up and on the bridge `master`; `peer` in the namespace of the descriptor."""

@@ -26,11 +26,11 @@ from worker.engine.networks import model
 from worker.engine.networks.model import BRIDGE, EndpointRecord, NetworkRecord, SandboxRecord
 from worker.engine.networks.overlay.state import OverlayState
 from worker.engine.networks.sandbox.plan import kind_of
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 log = logging.getLogger(__name__)
 
-TOLD_S = 20.0
+UPDATE_S = 20.0
 """Time until a new place must be part of the managers' state."""
 RETRY_S = 5.0
 """Pause after a failed attempt to return places."""
@@ -47,7 +47,7 @@ class Managers(Protocol):
     async def detach(self, ids: Sequence[str]) -> None: ...
 
 
-class Maker(Protocol):
+class NodeNetworkFactory(Protocol):
     """Makes networks of the swarm that are the node's own."""
 
     async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None: ...
@@ -55,15 +55,15 @@ class Maker(Protocol):
     async def unmake(self, network_id: str) -> None: ...
 
 
-class Guests:
+class Attachments:
     """One per daemon."""
 
     def __init__(
         self,
-        catalog: Catalog,
+        catalog: NetworkStore,
         state: OverlayState,
         sandboxes: Callable[[], Collection[SandboxRecord]],
-        maker: Maker,
+        maker: NodeNetworkFactory,
     ) -> None:
         self.managers: Managers | None = None
         """Set by the daemon's swarm part. Without managers, only networks of this host exist."""
@@ -73,7 +73,7 @@ class Guests:
         self._maker = maker
         self._made: set[str] = set()
         """The ids of networks that this node made for such containers."""
-        self._told = asyncio.Event()
+        self._notified = asyncio.Event()
         self._turn = asyncio.Lock()
         """Keeps a container from using a place that is just being returned."""
         self._coming: set[str] = set()
@@ -97,10 +97,10 @@ class Guests:
         if not self.in_swarm:
             return request
         unknown = {ref for ref in _refs(request) if self._here(ref) is None}
-        endpoints = {ref: wish for ref, wish in request.endpoints.items() if ref not in unknown}
+        endpoints = {ref: settings for ref, settings in request.endpoints.items() if ref not in unknown}
         return replace(request, mode="" if request.mode in unknown else request.mode, endpoints=endpoints)
 
-    async def place(self, request: NetworkRequest) -> NetworkRequest:
+    async def attach(self, request: NetworkRequest) -> NetworkRequest:
         """The request with the addresses that the managers assign. Raises the managers' errors, and Unavailable without
         an answer.
 
@@ -108,37 +108,37 @@ class Guests:
         """
         endpoints, mode = dict(request.endpoints), request.mode
         for ref in _refs(request):
-            wish = endpoints.get(ref) or EndpointSettings()
-            if not self._is_for_managers(ref, wish, request):
+            settings = endpoints.get(ref) or EndpointSettings()
+            if not self._is_for_managers(ref, settings, request):
                 continue
             self._coming.add(request.container_id)
-            place = await self._ask(ref, request.container_id, request.container_name, wish, request.hostname)
+            attachment = await self._ask(ref, request.container_id, request.container_name, settings, request.hostname)
             endpoints.pop(ref, None)
-            endpoints[place.network_name] = _at(wish, place)
-            mode = place.network_name if mode == ref else mode
+            endpoints[attachment.network_name] = _at(settings, attachment)
+            mode = attachment.network_name if mode == ref else mode
         return replace(request, mode=mode, endpoints=endpoints)
 
-    async def place_one(self, ref: str, record: SandboxRecord, wish: EndpointSettings) -> EndpointSettings:
-        """Like `place`, for one network that a running container joins."""
+    async def attach_one(self, ref: str, record: SandboxRecord, settings: EndpointSettings) -> EndpointSettings:
+        """Like `attachment`, for one network that a running container joins."""
         here = self._here(ref)
         if self.managers is None or not self.managers.in_swarm or (here is not None and not here.is_overlay):
-            return wish
+            return settings
         self._coming.add(record.container_id)
-        place = await self._ask(ref, record.container_id, record.container_name, wish, record.hostname)
-        return _at(wish, place)
+        attachment = await self._ask(ref, record.container_id, record.container_name, settings, record.hostname)
+        return _at(settings, attachment)
 
     def renamed(self, record: SandboxRecord) -> None:
         """Tell the managers a running container's new name, so that other hosts find the container by this name."""
-        mine = self._guests_of(record.container_id)
+        mine = self._attachments_of(record.container_id)
         for made in record.endpoints:
             if made.overlay and any(self._state.services[key].network_id == made.network_id for key in mine):
-                self._owner.spawn(self._tell_name(record, made), name="name")
+                self._owner.spawn(self._report_name(record, made), name="name")
 
-    async def _tell_name(self, record: SandboxRecord, made: EndpointRecord) -> None:
+    async def _report_name(self, record: SandboxRecord, made: EndpointRecord) -> None:
         address = EndpointIPAMConfig(ipv4_address=made.address)
-        wish = EndpointSettings(aliases=list(made.aliases), ipam_config=address)
+        settings = EndpointSettings(aliases=list(made.aliases), ipam_config=address)
         try:
-            await self._ask(made.network_id, record.container_id, record.container_name, wish, record.hostname)
+            await self._ask(made.network_id, record.container_id, record.container_name, settings, record.hostname)
         except ShoalError as error:
             log.warning("the swarm knows a container by its old name container=%s error=%s", record.container_id, error)
 
@@ -147,17 +147,17 @@ class Guests:
         self._coming.discard(container_id)
         self.tidy()
 
-    def _is_for_managers(self, ref: str, wish: EndpointSettings, request: NetworkRequest) -> bool:
+    def _is_for_managers(self, ref: str, settings: EndpointSettings, request: NetworkRequest) -> bool:
         """Whether the container needs a place on this network: true for networks of the swarm, unless the container is
         a task, which has a place already."""
-        if self.managers is None or not self.managers.in_swarm or request.container_id == model.GATE:
+        if self.managers is None or not self.managers.in_swarm or request.container_id == model.INGRESS_SANDBOX:
             return False
         record = self._here(ref)
         if record is None or not record.is_overlay:
             return record is None
-        address = wish.ipam_config.ipv4_address if wish.ipam_config is not None else ""
+        address = settings.ipam_config.ipv4_address if settings.ipam_config is not None else ""
         held = self._state.assigned(record.id, request.container_name.lstrip("/"), address)
-        return held is None or f"{record.id}/{held.id}" in self._guests_of(request.container_id)
+        return held is None or f"{record.id}/{held.id}" in self._attachments_of(request.container_id)
 
     def _here(self, ref: str) -> NetworkRecord | None:
         try:
@@ -166,47 +166,47 @@ class Guests:
             return None
 
     async def _ask(
-        self, ref: str, container_id: str, name: str, wish: EndpointSettings, hostname: str
+        self, ref: str, container_id: str, name: str, settings: EndpointSettings, hostname: str
     ) -> AttachResponse:
         assert self.managers is not None
         chosen = () if hostname == short_id(container_id) else (hostname,)
-        ipam = wish.ipam_config
+        ipam = settings.ipam_config
         request = AttachRequest(
             network=ref,
             container_id=container_id,
             name=name.lstrip("/"),
-            aliases=list(dict.fromkeys(alias for alias in (*(wish.aliases or ()), *chosen) if alias)),
+            aliases=list(dict.fromkeys(alias for alias in (*(settings.aliases or ()), *chosen) if alias)),
             address=ipam.ipv4_address if ipam is not None else "",
         )
         async with self._turn:
-            place = await self.managers.attach(request)
-        if place.made is not None:
-            await self._maker.make_for_swarm(place.network_id, place.made)
-            self._made.add(place.network_id)
-            return place
+            attachment = await self.managers.attach(request)
+        if attachment.made is not None:
+            await self._maker.make_for_swarm(attachment.network_id, attachment.made)
+            self._made.add(attachment.network_id)
+            return attachment
         try:
-            async with asyncio.timeout(TOLD_S):
-                while self._state.assigned(place.network_id, request.name, place.address) is None:
-                    await self._told.wait()
+            async with asyncio.timeout(UPDATE_S):
+                while self._state.assigned(attachment.network_id, request.name, attachment.address) is None:
+                    await self._notified.wait()
         except TimeoutError:
-            raise Unavailable(f"network {place.network_name} did not come to this node in time") from None
+            raise Unavailable(f"network {attachment.network_name} did not come to this node in time") from None
         if ipam is not None and ipam.ipv6_address:
-            self._check6(place, request.name, ipam.ipv6_address)
-        return place
+            self._check6(attachment, request.name, ipam.ipv6_address)
+        return attachment
 
-    def _check6(self, place: AttachResponse, name: str, wished: str) -> None:
+    def _check6(self, attachment: AttachResponse, name: str, requested: str) -> None:
         """Raises InvalidArgument, with the reason, if the assigned IPv6 address is not the requested address."""
-        held = self._state.assigned(place.network_id, name, place.address)
+        held = self._state.assigned(attachment.network_id, name, attachment.address)
         given = held.address6 if held is not None else ""
-        if str(parse_address6("IPv6Address", wished)) != given:
-            why = f"the one that goes with {place.address} is {given}" if given else "the network has no IPv6"
-            raise InvalidArgument(f"invalid IPv6Address {wished} on network {place.network_name}: {why}")
+        if str(parse_address6("IPv6Address", requested)) != given:
+            why = f"the one that goes with {attachment.address} is {given}" if given else "the network has no IPv6"
+            raise InvalidArgument(f"invalid IPv6Address {requested} on network {attachment.network_name}: {why}")
 
     # --- the managers' state ----------------------------------------------------------------------------------
 
-    def told(self) -> None:
+    def on_update(self) -> None:
         """The managers have said something new."""
-        event, self._told = self._told, asyncio.Event()
+        event, self._notified = self._notified, asyncio.Event()
         event.set()
         self._returned &= {service.id for service in self._state.services.values()}
         self.tidy()
@@ -243,17 +243,17 @@ class Guests:
             service.id
             for service in self._state.services.values()
             for task in service.tasks
-            if service.guest
+            if service.standalone
             and service.id not in self._returned
             and task.node == self._state.networks[service.network_id].local
             and (service.network_id, task.container_id) not in held
             and task.container_id not in self._coming
         ]
 
-    def _guests_of(self, container_id: str) -> list[str]:
+    def _attachments_of(self, container_id: str) -> list[str]:
         """Keys of the container's places."""
         services = self._state.services.items()
-        return [key for key, one in services if one.guest and one.tasks[0].container_id == container_id]
+        return [key for key, one in services if one.standalone and one.tasks[0].container_id == container_id]
 
 
 def _refs(request: NetworkRequest) -> Iterable[str]:
@@ -263,8 +263,8 @@ def _refs(request: NetworkRequest) -> Iterable[str]:
     return dict.fromkeys(ref for ref in (request.mode, *request.endpoints) if ref not in ("", "default", BRIDGE))
 
 
-def _at(wish: EndpointSettings, place: AttachResponse) -> EndpointSettings:
+def _at(settings: EndpointSettings, attachment: AttachResponse) -> EndpointSettings:
     """The wish with the managers' address, if they gave any."""
-    if place.made is not None:
-        return wish
-    return msgspec.structs.replace(wish, ipam_config=EndpointIPAMConfig(ipv4_address=place.address))
+    if attachment.made is not None:
+        return settings
+    return msgspec.structs.replace(settings, ipam_config=EndpointIPAMConfig(ipv4_address=attachment.address))

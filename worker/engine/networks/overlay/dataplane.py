@@ -16,8 +16,8 @@ from api.errors import ShoalError
 from api.types.dataplane import OverlayChange
 from base.supervise import TaskOwner
 from worker.engine.networks.firewall.hostrules import HostRules
-from worker.engine.networks.firewall.watch import Guard
-from worker.engine.networks.overlay.ingress import Mesh
+from worker.engine.networks.firewall.watch import RuleWatcher
+from worker.engine.networks.overlay.ingress import Ingress
 from worker.engine.networks.overlay.overlays import Overlays, Report
 
 log = logging.getLogger(__name__)
@@ -34,12 +34,12 @@ assert SETTLE_S < RETRY_S < CHECK_S
 class DataPlane:
     """One per daemon."""
 
-    def __init__(self, overlays: Overlays, mesh: Mesh, rules: HostRules) -> None:
+    def __init__(self, overlays: Overlays, mesh: Ingress, rules: HostRules) -> None:
         self._overlays = overlays
         self._mesh = mesh
         self._rules = rules
         self._disturbed = asyncio.Event()
-        self._guard = Guard(self._disturbed.set, rules.concerns)
+        self._guard = RuleWatcher(self._disturbed.set, rules.concerns)
         mesh.disturbed = self._disturbed.set
         self._owner = TaskOwner("data-plane")
         self._behind = False

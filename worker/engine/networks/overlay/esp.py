@@ -31,7 +31,7 @@ from base.offload import Pool
 from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.overlay import sendingkeys
-from worker.engine.networks.overlay.sendingkeys import Kernel, OwnKey, OwnKeys, Steps, Told
+from worker.engine.networks.overlay.sendingkeys import DesiredKeys, Kernel, OwnKey, OwnKeys, Steps
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -65,8 +65,8 @@ class XfrmSocket:
     def request(self, kind: int, body: bytes, what: str, *, gone: bool = False) -> None:
         """Send a request. Raises OSError with the kernel's errno. `gone`: a missing object is no error."""
         self._send(kind, _ACK, body)
-        for answered, answer in xfrm.messages(self._socket.recv(_RECEIVE_BYTES)):
-            code = -struct.unpack_from("=i", answer)[0] if answered == _ERROR else 0
+        for answered, response in xfrm.messages(self._socket.recv(_RECEIVE_BYTES)):
+            code = -struct.unpack_from("=i", response)[0] if answered == _ERROR else 0
             if code and not (gone and code in (errno.ENOENT, errno.ESRCH)):
                 raise OSError(code, f"{what}: {os.strerror(code)}")
 
@@ -224,7 +224,7 @@ class Esp:
         encrypted = [network for network in networks if network.encrypted]
         if self._keys is None or not encrypted:
             return 0
-        said = sendingkeys.told(encrypted)
+        said = sendingkeys.desired_keys(encrypted)
         steps = await self._pool.run(self._write, said)
         now_s = self._clock.monotonic()
         unheard = said is not None and said.known != {own.key.spi for own in steps.keys.all()}
@@ -271,7 +271,7 @@ class Esp:
             else:
                 self._save(OwnKeys(now=draw(), next=draw()), clean=True)
 
-    def _write(self, said: Told | None) -> Steps:
+    def _write(self, said: DesiredKeys | None) -> Steps:
         assert self._keys is not None
         self._save(self._keys, clean=False)
         _raise_fence()

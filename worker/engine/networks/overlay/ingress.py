@@ -32,26 +32,26 @@ from worker.engine.networks.kernel.conntrack import forget_backends, forget_ende
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.kernel.nft import Context, Nft, apply_here
 from worker.engine.networks.kernel.sysctls import sysctl
-from worker.engine.networks.listenaddresses import HostAddresses, addresses, number, place
+from worker.engine.networks.listenaddresses import HostAddresses, addresses, listen_address, number
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.loadbalancer import Entrance, Publications, Target
 from worker.engine.networks.overlay.state import OverlayState, serving
 from worker.engine.networks.ports.allocator import HostPorts
-from worker.engine.networks.proxy.client import Relays
+from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.table import Entry
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
 
-GATE_NAME = "ingress-endpoint"
+INGRESS_SANDBOX_NAME = "ingress-endpoint"
 OUTWARD = "eth0"
 """The gate's link on the ingress network."""
 ADDRESSES_S = 5.0
 """The host's addresses are not read more often."""
 
 
-Places = Callable[[OverlayPort], Sequence[str]]
+ListenAddresses = Callable[[OverlayPort], Sequence[str]]
 """The addresses of this host at which a port answers (`entrances.addresses`)."""
 
 
@@ -59,7 +59,7 @@ def _everywhere(port: OverlayPort) -> Sequence[str]:
     return (ANY,)
 
 
-def gate_targets(services: Collection[OverlayService]) -> dict[Entrance, list[Target]]:
+def ingress_targets(services: Collection[OverlayService]) -> dict[Entrance, list[Target]]:
     """The gate's targets for each port: all serving tasks on all nodes. This includes relayed ports: when a port
     becomes relayed, some connections may still be on their way to the gate."""
     return {
@@ -71,27 +71,30 @@ def gate_targets(services: Collection[OverlayService]) -> dict[Entrance, list[Ta
 
 
 def host_targets(
-    services: Collection[OverlayService], local: Mapping[str, str], gate: str, places: Places = _everywhere
+    services: Collection[OverlayService],
+    local: Mapping[str, str],
+    ingress_sandbox: str,
+    addresses: ListenAddresses = _everywhere,
 ) -> dict[Entrance, list[Target]]:
     """The host's targets for each port.
 
     Args:
         local: addresses on this host's gateway bridge by task name.
-        gate: the gate's address on that bridge; empty without a gate.
+        ingress_sandbox: the gate's address on that bridge; empty without a gate.
     """
     found: dict[Entrance, list[Target]] = {}
     for service in services:
         here = [local[task.name] for task in service.tasks if task.serving and task.name in local]
-        reachable = bool(gate and serving(service))
+        reachable = bool(ingress_sandbox and serving(service))
         for port in service.entrances:
             targets: list[Target] = [(address, port.target) for address in here]
             if not targets and reachable and not service.local_only:
-                targets = [(gate, port.published)]
+                targets = [(ingress_sandbox, port.published)]
             if port.proxied:
                 if reachable:
                     continue
                 targets = []
-            for address in places(port):
+            for address in addresses(port):
                 if address == ANY:
                     found[port.protocol, port.published] = targets
                 elif ":" not in address:
@@ -99,7 +102,9 @@ def host_targets(
     return found
 
 
-def relay_entries(services: Collection[OverlayService], local: str, places: Places = _everywhere) -> dict[int, Entry]:
+def proxy_entries(
+    services: Collection[OverlayService], local: str, addresses: ListenAddresses = _everywhere
+) -> dict[int, Entry]:
     """The relay's targets, by the number of the listening socket. `local`: this node's underlay address.
 
     Services whose tasks are to see each client's own address get no IPv6 connections: the relay can't keep the
@@ -110,7 +115,7 @@ def relay_entries(services: Collection[OverlayService], local: str, places: Plac
             (address, port)
             for port in service.entrances
             if port.protocol == "tcp"
-            for address in places(port)
+            for address in addresses(port)
             if port.proxied or (":" in address and not service.local_only)
         ]
         if not entrances:
@@ -133,7 +138,7 @@ def udp_gone(before: Publications, after: Publications) -> set[str]:
     }
 
 
-class Mesh:
+class Ingress:
     """One per daemon."""
 
     def __init__(
@@ -165,22 +170,22 @@ class Mesh:
         self._pool = Pool("mesh", 1)
         self._lock = asyncio.Lock()
         self._host: Publications | None = None
-        self._gate: Publications | None = None
+        self._sandbox: Publications | None = None
         self._tasks: set[str] = set()
         """Addresses of all tasks behind published ports, serving or not."""
         self._held: set[tuple[str, str, int]] = set()
         """(protocol, address, port)"""
         self._addresses = HostAddresses()
         self._addresses_s = -ADDRESSES_S
-        self._relays = Relays(relays, lambda: self.disturbed())
-        self._relayed: dict[int, Entry] = {}
+        self._proxy_client = ProxyClient(relays, lambda: self.disturbed())
+        self._proxied: dict[int, Entry] = {}
         """The entries last sent to the relay."""
         self.disturbed: Callable[[], None] = lambda: None
         """Called when a check should come soon."""
 
     async def close(self) -> None:
         """Rules, gate and relay stay."""
-        await self._relays.close()
+        await self._proxy_client.close()
         await self._nft.close()
         await asyncio.to_thread(self._pool.close)
 
@@ -191,7 +196,7 @@ class Mesh:
                 failure = await self._write()
             except (ShoalError, OSError) as error:
                 failure = error
-                self._host = self._gate = None
+                self._host = self._sandbox = None
             if failure is not None:
                 log.error("routing mesh not written error=%s", failure)
             return failure is None
@@ -199,30 +204,35 @@ class Mesh:
     async def _write(self) -> Exception | None:
         """Write the rules, then the relay's entries. Raises ShoalError or OSError if the kernel rejects the rules. An
         error of the relay is returned, because the other ports work without the relay."""
-        failure = await self._tried(self._find_relays())
+        failure = await self._tried(self._find_proxy())
         ingress = self._state.ingress()
         services = [each for each in self._state.on(ingress.id) if each.entrances] if ingress else []
         if ingress is None or not services:
             await self._take_away()
             return failure
-        gate = await self._stand_up(ingress, services)
-        if gate is not None:
-            await self._lead_on(Path(gate.netns), services)
+        ingress_sandbox = await self._set_up(ingress, services)
+        if ingress_sandbox is not None:
+            await self._lead_on(Path(ingress_sandbox.netns), services)
         failure = await self._tried(self._look_at_addresses()) or failure
-        places = partial(addresses, ingress=ingress, host=self._addresses)
-        wanted = host_targets(services, self._local(), _on_gateway(gate) if gate is not None else "", places)
-        relayed = relay_entries(services, ingress.local, places)
+        listen_addresses = partial(addresses, ingress=ingress, host=self._addresses)
+        wanted = host_targets(
+            services,
+            self._local(),
+            _on_gateway(ingress_sandbox) if ingress_sandbox is not None else "",
+            listen_addresses,
+        )
+        proxied = proxy_entries(services, ingress.local, listen_addresses)
         held = {(key[0], ANY if len(key) == 2 else key[2], key[1]) for key in wanted}
-        self._hold(held | {("tcp", *place(each)) for each in relayed})
-        if gate is not None and (relayed != self._relayed or (relayed and not self._relays.serving)):
-            failure = failure or await self._tried(self._tell_relay(relayed, gate))
+        self._hold(held | {("tcp", *listen_address(each)) for each in proxied})
+        if ingress_sandbox is not None and (proxied != self._proxied or (proxied and not self._proxy_client.serving)):
+            failure = failure or await self._tried(self._update_proxy(proxied, ingress_sandbox))
         if wanted != self._host:
             gone = udp_gone(self._host or {}, wanted)
             await self._write_host(wanted)
             if gone:
                 await self._pool.run(forget_backends, gone)
         left = {number((address, port)) for protocol, address, port in self._held if protocol == "tcp"}
-        return failure or await self._tried(self._relays.keep_only(relayed, left))
+        return failure or await self._tried(self._proxy_client.keep_only(proxied, left))
 
     async def _look_at_addresses(self) -> None:
         """Not at each change: hosts rarely get or lose an address."""
@@ -234,30 +244,30 @@ class Mesh:
         self._addresses = HostAddresses(by_interface(found), ipv6)
         self._addresses_s = now_s
 
-    async def _lead_on(self, gate: Path, services: Collection[OverlayService]) -> None:
+    async def _lead_on(self, ingress_sandbox: Path, services: Collection[OverlayService]) -> None:
         """Write the gate's rules, and delete the flows to ended tasks."""
-        wanted, tasks = gate_targets(services), {task.address for service in services for task in service.tasks}
-        if wanted != self._gate:
-            left = udp_gone(self._gate or {}, wanted)
-            await self._write_gate(gate, wanted)
-            await self._pool.run(_forget_in, gate, forget_backends, left)
+        wanted, tasks = ingress_targets(services), {task.address for service in services for task in service.tasks}
+        if wanted != self._sandbox:
+            left = udp_gone(self._sandbox or {}, wanted)
+            await self._write_ingress_sandbox(ingress_sandbox, wanted)
+            await self._pool.run(_forget_in, ingress_sandbox, forget_backends, left)
         ended, self._tasks = self._tasks - tasks, tasks
-        await self._pool.run(_forget_in, gate, forget_ended, ended)
+        await self._pool.run(_forget_in, ingress_sandbox, forget_ended, ended)
 
-    async def _write_gate(self, namespace: Path, wanted: Publications) -> None:
+    async def _write_ingress_sandbox(self, namespace: Path, wanted: Publications) -> None:
         """Write the changes since the last call. Write the whole table if the last state is unknown, or if another
         program has changed the table."""
-        if self._gate:
+        if self._sandbox:
             try:
-                changes = loadbalancer.change_publications(loadbalancer.GATE, self._gate, wanted)
+                changes = loadbalancer.change_publications(loadbalancer.INGRESS_SANDBOX, self._sandbox, wanted)
                 await self._pool.run(_apply_in, namespace, changes)
             except Internal as error:
                 log.warning("gate is not as we left it, written anew error=%s", error)
             else:
-                self._gate = wanted
+                self._sandbox = wanted
                 return
-        await self._pool.run(_apply_in, namespace, loadbalancer.whole_gate(wanted, OUTWARD))
-        self._gate = wanted
+        await self._pool.run(_apply_in, namespace, loadbalancer.whole_ingress_sandbox(wanted, OUTWARD))
+        self._sandbox = wanted
 
     async def _write_host(self, wanted: Publications) -> None:
         if self._host:
@@ -276,38 +286,38 @@ class Mesh:
         if self._host is None or self._host:
             await self._nft.run(f"add table ip {self.table}\ndelete table ip {self.table}")
             self._host = {}
-        await self._relays.keep_only((), ())
-        self._relayed = {}
-        if self._relays.present:
+        await self._proxy_client.keep_only((), ())
+        self._proxied = {}
+        if self._proxy_client.present:
             return  # open connections go by the gate; the relay's end is told
-        if model.GATE in self._sandboxes():
-            await self._detach(model.GATE)
-        self._gate = None
+        if model.INGRESS_SANDBOX in self._sandboxes():
+            await self._detach(model.INGRESS_SANDBOX)
+        self._sandbox = None
 
-    async def _stand_up(self, ingress: Overlay, services: Collection[OverlayService]) -> SandboxRecord | None:
+    async def _set_up(self, ingress: Overlay, services: Collection[OverlayService]) -> SandboxRecord | None:
         """The gate's sandbox, which is made when the first port needs the gate. None while the managers have not
         assigned an address to the gate."""
-        known = self._sandboxes().get(model.GATE)
+        known = self._sandboxes().get(model.INGRESS_SANDBOX)
         address = ingress.gate.partition("/")[0]
-        place = (ingress.id, address)  # another ingress network may have the same addresses
-        stands = known is not None and any((made.network_id, made.address) == place for made in known.endpoints)
+        key = (ingress.id, address)  # another ingress network may have the same addresses
+        stands = known is not None and any((made.network_id, made.address) == key for made in known.endpoints)
         if known is not None and stands and await self._pool.run(netns.is_namespace, Path(known.netns)):
             return known
         if not address:
             return None
-        self._gate = None
-        self._relayed = {}
+        self._sandbox = None
+        self._proxied = {}
         await self._attach(
             NetworkRequest(
-                container_id=model.GATE,
-                container_name=GATE_NAME,
-                hostname=GATE_NAME,
+                container_id=model.INGRESS_SANDBOX,
+                container_name=INGRESS_SANDBOX_NAME,
+                hostname=INGRESS_SANDBOX_NAME,
                 mode=ingress.id,
                 endpoints={ingress.id: EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address=address))},
                 directory=self._directory,
             )
         )
-        made = self._sandboxes()[model.GATE]
+        made = self._sandboxes()[model.INGRESS_SANDBOX]
         await self._pool.run(netns.call, Path(made.netns), lambda: sysctl("ipv4/ip_forward", "1"))
         return made
 
@@ -315,7 +325,7 @@ class Mesh:
         return {
             sandbox.container_name: address
             for sandbox in self._sandboxes().values()
-            if sandbox.container_id != model.GATE and (address := _on_gateway(sandbox))
+            if sandbox.container_id != model.INGRESS_SANDBOX and (address := _on_gateway(sandbox))
         }
 
     def _hold(self, wanted: set[tuple[str, str, int]]) -> None:
@@ -331,33 +341,35 @@ class Mesh:
 
     # --- the relay ------------------------------------------------------------------------------------------------
 
-    async def _find_relays(self) -> None:
+    async def _find_proxy(self) -> None:
         """Take over the sockets of relays that ran on without a daemon."""
-        for known, listener in (await self._relays.find()).items():
-            address, port = place(known)
+        for known, listener in (await self._proxy_client.find()).items():
+            address, port = listen_address(known)
             self._ports.take_up("tcp", address, port, listener)
             self._held.add(("tcp", address, port))
 
-    async def _tell_relay(self, wanted: dict[int, Entry], gate: SandboxRecord, *, all_of_it: bool = False) -> int:
+    async def _update_proxy(
+        self, wanted: dict[int, Entry], ingress_sandbox: SandboxRecord, *, all_of_it: bool = False
+    ) -> int:
         """Send the relay its ports, except those that another program uses. Returns the number of changed ports. Raises
         Internal, OSError."""
-        held = {each: self._ports.socket_of("tcp", *place(each)) for each in wanted}
+        held = {each: self._ports.socket_of("tcp", *listen_address(each)) for each in wanted}
         listeners = {each: listener for each, listener in held.items() if listener is not None}
-        self._relayed = {}
+        self._proxied = {}
         if not wanted:
             return 0
-        await self._pool.run(netns.call, Path(gate.netns), _many_connections)
-        changed = await self._relays.serve(wanted, listeners, Path(gate.netns), all_of_it=all_of_it)
-        self._relayed = {each: entry for each, entry in wanted.items() if each in listeners}
+        await self._pool.run(netns.call, Path(ingress_sandbox.netns), _many_connections)
+        changed = await self._proxy_client.serve(wanted, listeners, Path(ingress_sandbox.netns), all_of_it=all_of_it)
+        self._proxied = {each: entry for each, entry in wanted.items() if each in listeners}
         return changed
 
-    async def _same_relay(self, gate: SandboxRecord | None) -> bool:
-        if not self._relayed or gate is None:
+    async def _same_proxy(self, ingress_sandbox: SandboxRecord | None) -> bool:
+        if not self._proxied or ingress_sandbox is None:
             return True
-        if not self._relays.serving:
+        if not self._proxy_client.serving:
             return False
         try:
-            return not await self._tell_relay(self._relayed, gate, all_of_it=True)
+            return not await self._update_proxy(self._proxied, ingress_sandbox, all_of_it=True)
         except (ShoalError, OSError):
             return False  # the next attempt will report the failure
 
@@ -373,15 +385,17 @@ class Mesh:
         without any."""
         async with self._lock:
             wrong: list[str] = []
-            gate = self._sandboxes().get(model.GATE)
-            if not await self._same_relay(gate):
+            ingress_sandbox = self._sandboxes().get(model.INGRESS_SANDBOX)
+            if not await self._same_proxy(ingress_sandbox):
                 wrong.append("the relay")
             if self._host and not await self._same_host():
                 wrong.append("the host's table")
                 self._host = None
-            if self._gate is not None and (gate is None or not await self._same_gate(gate)):
+            if self._sandbox is not None and (
+                ingress_sandbox is None or not await self._same_ingress_sandbox(ingress_sandbox)
+            ):
                 wrong.append("the gate's table")
-                self._gate = None
+                self._sandbox = None
             failure = await self._write()
             if failure is not None:
                 raise failure
@@ -396,11 +410,11 @@ class Mesh:
             return False
         return loadbalancer.tokens(now) == await self._pool.run(_as_listed, text, self.table)
 
-    async def _same_gate(self, gate: SandboxRecord) -> bool:
-        assert self._gate is not None
-        text = loadbalancer.whole_gate(self._gate, OUTWARD)
-        now = await self._pool.run(_listed_in, Path(gate.netns), loadbalancer.GATE)
-        return now == await self._pool.run(_as_listed, text, loadbalancer.GATE)
+    async def _same_ingress_sandbox(self, ingress_sandbox: SandboxRecord) -> bool:
+        assert self._sandbox is not None
+        text = loadbalancer.whole_ingress_sandbox(self._sandbox, OUTWARD)
+        now = await self._pool.run(_listed_in, Path(ingress_sandbox.netns), loadbalancer.INGRESS_SANDBOX)
+        return now == await self._pool.run(_as_listed, text, loadbalancer.INGRESS_SANDBOX)
 
 
 def _on_gateway(sandbox: SandboxRecord) -> str:

@@ -14,7 +14,7 @@ from ipaddress import ip_address
 from worker.engine.networks.firewall import quote
 
 TABLE = "shoal_lb"
-GATE = "shoal_gate"
+INGRESS_SANDBOX = "shoal_gate"
 
 Backends = Mapping[str, Sequence[str]]
 """Addresses of the serving tasks by virtual address."""
@@ -148,13 +148,13 @@ def whole_mesh(table: str, publications: Publications) -> str:
     )
 
 
-def whole_gate(publications: Publications, outward: str) -> str:
+def whole_ingress_sandbox(publications: Publications, outward: str) -> str:
     """The table of the gate's namespace: from the host's side to the backends, by the ingress network `outward`."""
     return "\n".join(
         (
-            f"add table ip {GATE}",
-            f"delete table ip {GATE}",
-            f"table ip {GATE} {{",
+            f"add table ip {INGRESS_SANDBOX}",
+            f"delete table ip {INGRESS_SANDBOX}",
+            f"table ip {INGRESS_SANDBOX} {{",
             *_publication_parts(publications),
             "  chain prerouting { type nat hook prerouting priority -100; policy accept;",
             f'    iifname != "{outward}" tcp dport vmap @by_tcp',

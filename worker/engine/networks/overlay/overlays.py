@@ -38,7 +38,7 @@ from worker.engine.networks.model import NetworkRecord, SandboxRecord
 from worker.engine.networks.overlay import loadbalancer, vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class Overlays:
         self,
         records: Records,
         directory: Path,
-        catalog: Catalog,
+        catalog: NetworkStore,
         sandboxes: Callable[[], Collection[SandboxRecord]],
         esp: Esp,
     ) -> None:
@@ -229,15 +229,19 @@ class Overlays:
         if network.encrypted:
             await self.esp.require()
 
-    def check_place(self, sandbox: SandboxRecord) -> None:
+    def check_endpoint(self, sandbox: SandboxRecord) -> None:
         """Raises Forbidden unless the managers have assigned these addresses to the container."""
         for made in sandbox.endpoints:
             if not made.overlay:
                 continue
             network = self.state.networks.get(made.network_id)
             mine = self.state.assigned(made.network_id, sandbox.container_name, made.address) is not None
-            gate = sandbox.container_id == model.GATE and network is not None and network.gate.startswith(made.address)
-            if not mine and not gate:
+            ingress_sandbox = (
+                sandbox.container_id == model.INGRESS_SANDBOX
+                and network is not None
+                and network.gate.startswith(made.address)
+            )
+            if not mine and not ingress_sandbox:
                 raise not_attachable(self._catalog.networks[made.network_id])
 
     async def join(self, sandbox: SandboxRecord) -> None:
@@ -249,9 +253,9 @@ class Overlays:
                 if network is not None and (removal := self._removals.get(network.vni)) is not None:
                     await asyncio.wait([removal])
                 async with self._standing.of(made.network_id):
-                    await self._stand_up(made.network_id)
+                    await self._set_up(made.network_id)
 
-    async def _stand_up(self, network_id: str) -> None:
+    async def _set_up(self, network_id: str) -> None:
         """The caller has the lock of the network's namespace."""
         network = self.state.networks.get(network_id)
         if network is None:
@@ -394,7 +398,7 @@ class Overlays:
                 return ""
             if not await self._run(netns.is_namespace, path):
                 stood = self._peers.pop(network.id, None) is not None
-                await self._stand_up(network.id)
+                await self._set_up(network.id)
                 return "made anew" if stood else ""  # a container is about to join
             async with self._lock:
                 wanted = self.state.peers(network.id)
@@ -436,7 +440,7 @@ class Overlays:
             for made in sandbox.endpoints:
                 if made.overlay and made.network_id in self.state.networks:
                     async with self._standing.of(made.network_id):
-                        await self._tried(self._stand_up(made.network_id), f"network {made.network_id}")
+                        await self._tried(self._set_up(made.network_id), f"network {made.network_id}")
             if sandbox.owned and _balanced(sandbox, self.state):
                 async with self._lock:
                     await self._tried(self._write_client(sandbox), f"balancing of {sandbox.container_id}")
@@ -454,7 +458,7 @@ class Overlays:
 def _balanced(sandbox: SandboxRecord, state: OverlayState) -> list[str]:
     """The networks on which a container can reach services by name. The ingress network serves only the routing
     mesh."""
-    if sandbox.container_id == model.GATE:
+    if sandbox.container_id == model.INGRESS_SANDBOX:
         return []
     return [
         made.network_id

@@ -48,7 +48,7 @@ class OwnKeys(msgspec.Struct, frozen=True, kw_only=True):
         return OwnKeys(past=self.now, now=self.next, next=fresh)
 
 
-class Told(msgspec.Struct, frozen=True):
+class DesiredKeys(msgspec.Struct, frozen=True):
     """The managers' state for all encrypted networks of this host."""
 
     local: str
@@ -63,12 +63,12 @@ class Told(msgspec.Struct, frozen=True):
         return sorted({sender for sender, _ in self.keys})
 
 
-def told(networks: Collection[Overlay]) -> Told | None:
+def desired_keys(networks: Collection[Overlay]) -> DesiredKeys | None:
     """None if the managers have sent nothing since the daemon's start. The kernel's state stays then."""
     spoken = [network for network in networks if network.encrypted and network.keys is not None]
     if not spoken:
         return None
-    return Told(
+    return DesiredKeys(
         local=spoken[0].local,
         keys={(key.node, key.spi): key for network in spoken for key in network.keys or ()},
         known=frozenset.intersection(*(frozenset(network.known) for network in spoken)),
@@ -105,7 +105,13 @@ def due(keys: OwnKeys, now_ns: int) -> bool:
 
 
 def steps(
-    keys: OwnKeys, said: Told, kernel: Kernel, draw: Callable[[], OwnKey], now_ns: int, *, replace_key: bool = False
+    keys: OwnKeys,
+    said: DesiredKeys,
+    kernel: Kernel,
+    draw: Callable[[], OwnKey],
+    now_ns: int,
+    *,
+    replace_key: bool = False,
 ) -> Steps:
     """The changes from the kernel's present state to the wanted state.
 

@@ -183,7 +183,7 @@ class OverlayState:
             if task.node and task.node != network.local
             for address in addresses_of(task)
         }
-        peers |= {gate.address: gate.node for gate in network.gates}
+        peers |= {endpoint.address: endpoint.node for endpoint in network.ingress_endpoints}
         ipv6 = ":" in network.local
         return {address: node for address, node in peers.items() if (":" in node) == ipv6}
 

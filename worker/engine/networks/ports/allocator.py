@@ -33,7 +33,7 @@ class PortInUse(Internal):
     """A 500 of `start`, as in v1.24; the text is Docker's."""
 
 
-class PortWish(msgspec.Struct, frozen=True):
+class PortRequest(msgspec.Struct, frozen=True):
     """One requested binding, already checked. An empty range of host ports stands for a port that the engine
     chooses."""
 
@@ -73,7 +73,7 @@ def parse_host_ports(text: str) -> range:
     return range(first, last + 1)
 
 
-def wishes(
+def port_requests(
     ports: Mapping[str, Sequence[PortBinding]],
     exposed: Iterable[str],
     publish_all: bool,
@@ -81,7 +81,7 @@ def wishes(
     *,
     ipv6: bool = False,
     carried: bool = False,
-) -> list[PortWish]:
+) -> list[PortRequest]:
     """All requested bindings of a container, in the order of its ports. A binding without an address is for all
     addresses of the host.
 
@@ -93,23 +93,23 @@ def wishes(
     """
     found = []
     for number, protocol, binding in bindings(ports, exposed, publish_all):
-        relayed = carried and protocol != "sctp"
-        reached = ipv6 or relayed
-        host_ip = _host_ip(binding.host_ip or default_ip, reached, relayed)
+        proxied = carried and protocol != "sctp"
+        reached = ipv6 or proxied
+        host_ip = _host_ip(binding.host_ip or default_ip, reached, proxied)
         twin = ANY6 if reached and host_ip == ANY and not binding.host_ip else ""
-        found.append(PortWish(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
-    return sorted(found, key=lambda wish: (wish.container_port, wish.protocol))
+        found.append(PortRequest(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
+    return sorted(found, key=lambda requested: (requested.container_port, requested.protocol))
 
 
 def bindings(
     ports: Mapping[str, Sequence[PortBinding]], exposed: Iterable[str], publish_all: bool
 ) -> list[tuple[int, str, PortBinding]]:
     """(container's port, protocol, binding) for each requested binding. Raises InvalidArgument."""
-    asked: dict[str, Sequence[PortBinding]] = {key: each for key, each in ports.items() if each}
+    requested: dict[str, Sequence[PortBinding]] = {key: each for key, each in ports.items() if each}
     if publish_all:
         for key in exposed:
-            asked.setdefault(normal(key), [PortBinding()])
-    return [(*parse_port(key), binding) for key, each in asked.items() for binding in each]
+            requested.setdefault(normal(key), [PortBinding()])
+    return [(*parse_port(key), binding) for key, each in requested.items() for binding in each]
 
 
 def normal(key: str) -> str:
@@ -156,42 +156,42 @@ class HostPorts:
         self._last: dict[str, int] = {}
         """By protocol, the last port that was chosen here: the next one is higher, as with dockerd."""
 
-    def take(self, wish: PortWish) -> int:
+    def take(self, requested: PortRequest) -> int:
         """Reserve a port for the wish. Raises PortInUse with Docker's text; nothing is kept then."""
-        if not wish.host_ports:
-            return self._take_ephemeral(wish)
+        if not requested.host_ports:
+            return self._take_ephemeral(requested)
         failure: OSError | None = None
-        for port in wish.host_ports:
-            if self._clashes(wish, port):
+        for port in requested.host_ports:
+            if self._clashes(requested, port):
                 continue
             try:
-                return self._hold_all(wish, port)
+                return self._hold_all(requested, port)
             except OSError as error:
                 failure = error
-        raise self._refusal(wish, failure)
+        raise self._refusal(requested, failure)
 
-    def _take_ephemeral(self, wish: PortWish) -> int:
-        start = self._last.get(wish.protocol, EPHEMERAL[-1]) + 1 - EPHEMERAL[0]
+    def _take_ephemeral(self, requested: PortRequest) -> int:
+        start = self._last.get(requested.protocol, EPHEMERAL[-1]) + 1 - EPHEMERAL[0]
         for step in range(len(EPHEMERAL)):
             port = EPHEMERAL[(start + step) % len(EPHEMERAL)]
-            if self._clashes(wish, port):
+            if self._clashes(requested, port):
                 continue
             try:
-                self._last[wish.protocol] = self._hold_all(wish, port)
+                self._last[requested.protocol] = self._hold_all(requested, port)
                 return port
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
-                    raise self._refusal(wish, error) from None
-        raise PortInUse(f"all ports of {wish.host_ip} are allocated")
+                    raise self._refusal(requested, error) from None
+        raise PortInUse(f"all ports of {requested.host_ip} are allocated")
 
-    def _hold_all(self, wish: PortWish, port: int) -> int:
+    def _hold_all(self, requested: PortRequest, port: int) -> int:
         """All addresses of the wish or none."""
-        self._hold(wish.protocol, wish.host_ip, port)
-        if wish.twin:
+        self._hold(requested.protocol, requested.host_ip, port)
+        if requested.twin:
             try:
-                self._hold(wish.protocol, wish.twin, port)
+                self._hold(requested.protocol, requested.twin, port)
             except BaseException:
-                self.give_back(wish.protocol, wish.host_ip, port)
+                self.give_back(requested.protocol, requested.host_ip, port)
                 raise
         return port
 
@@ -232,17 +232,18 @@ class HostPorts:
             raise
         self._held.setdefault((protocol, port), {})[host_ip] = held
 
-    def _clashes(self, wish: PortWish, port: int) -> bool:
-        held = self._held.get((wish.protocol, port), {})
-        return bool(held) and any(_same(mine, other) for mine in wish.host_ips for other in held)
+    def _clashes(self, requested: PortRequest, port: int) -> bool:
+        held = self._held.get((requested.protocol, port), {})
+        return bool(held) and any(_same(mine, other) for mine in requested.host_ips for other in held)
 
-    def _refusal(self, wish: PortWish, error: OSError | None) -> PortInUse:
-        first = wish.host_ports[0] if wish.host_ports else 0
+    def _refusal(self, requested: PortRequest, error: OSError | None) -> PortInUse:
+        first = requested.host_ports[0] if requested.host_ports else 0
         if error is None:
-            return PortInUse(f"Bind for {wish.host_ip}:{first} failed: port is already allocated")
+            return PortInUse(f"Bind for {requested.host_ip}:{first} failed: port is already allocated")
         text = os.strerror(error.errno or errno.EINVAL).lower()
         return PortInUse(
-            f"failed to bind host port for {wish.host_ip}:{first}:{wish.container_port}/{wish.protocol}: {text}"
+            f"failed to bind host port for {requested.host_ip}:{first}:"
+            f"{requested.container_port}/{requested.protocol}: {text}"
         )
 
     def give_back(self, protocol: str, host_ip: str, port: int) -> None:

@@ -13,13 +13,15 @@ from worker.engine.networks import model
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.firewall.rules import ANY, ANY6
 from worker.engine.networks.model import EndpointRecord, PublishedPort, SandboxRecord
-from worker.engine.networks.ports.allocator import PortInUse, PortWish, bindings, wishes
+from worker.engine.networks.ports.allocator import PortInUse, PortRequest, bindings, port_requests
 from worker.engine.networks.ports.proxy import carries
-from worker.engine.networks.sandbox.netns import Plumbing
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.sandbox.netns import SandboxKernel
+from worker.engine.networks.store import NetworkStore
 
 
-def with_ports(record: SandboxRecord, catalog: Catalog, plumbing: Plumbing, config: NetworkConfig) -> SandboxRecord:
+def with_ports(
+    record: SandboxRecord, catalog: NetworkStore, kernel: SandboxKernel, config: NetworkConfig
+) -> SandboxRecord:
     """Reserve the wished ports of the host, unless ports are reserved already or no network allows publishing. Raises
     PortInUse in Docker's words; nothing is reserved then."""
     ends = record.publishing if record.ports or record.publish_all else ()
@@ -29,7 +31,7 @@ def with_ports(record: SandboxRecord, catalog: Catalog, plumbing: Plumbing, conf
     default_ip = catalog.networks[first.network_id].option(model.OPTION_HOST_BINDING, config.ip)
     if not first.address:
         default_ip = ANY6
-    wished = wishes(
+    requested = port_requests(
         record.ports,
         record.exposed,
         record.publish_all,
@@ -37,10 +39,10 @@ def with_ports(record: SandboxRecord, catalog: Catalog, plumbing: Plumbing, conf
         ipv6=any(made.address6 for made in ends),
         carried=carries(config),
     )
-    if not first.address and (four := next((each.host_ip for each in wished if ":" not in each.host_ip), "")):
+    if not first.address and (four := next((each.host_ip for each in requested if ":" not in each.host_ip), "")):
         raise NotSupported(f"publishing a port on the IPv4 address {four} needs a network with IPv4")
     try:
-        reserved = plumbing.take_ports(_translated(wished, ends), partial(_target, ends))
+        reserved = kernel.take_ports(_translated(requested, ends), partial(_target, ends))
     except PortInUse as error:
         raise PortInUse(
             f"driver failed programming external connectivity on endpoint {record.container_name} "
@@ -66,11 +68,11 @@ def _target(ends: Sequence[EndpointRecord], protocol: str, host_ip: str) -> str:
     return _first(ends).address if ends and protocol != "sctp" else ""
 
 
-def _translated(wished: Iterable[PortWish], ends: Sequence[EndpointRecord]) -> Iterator[PortWish]:
+def _translated(requested_items: Iterable[PortRequest], ends: Sequence[EndpointRecord]) -> Iterator[PortRequest]:
     """The wishes without the host's addresses of a routed family: no port of the host is taken there."""
-    for wish in wished:
-        if host_ips := [each for each in wish.host_ips if _target(ends, wish.protocol, each)]:
-            yield replace(wish, host_ip=host_ips[0], twin="".join(host_ips[1:]))
+    for requested in requested_items:
+        if host_ips := [each for each in requested.host_ips if _target(ends, requested.protocol, each)]:
+            yield replace(requested, host_ip=host_ips[0], twin="".join(host_ips[1:]))
 
 
 def _with_direct(record: SandboxRecord, on_host: Iterable[PublishedPort]) -> tuple[PublishedPort, ...]:

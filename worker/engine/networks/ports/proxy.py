@@ -17,10 +17,10 @@ from api.errors import ShoalError
 from base.supervise import TaskOwner
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.kernel import links6
-from worker.engine.networks.listenaddresses import number, place
+from worker.engine.networks.listenaddresses import listen_address, number
 from worker.engine.networks.model import PublishedPort
 from worker.engine.networks.ports.allocator import HostPorts
-from worker.engine.networks.proxy.client import Relays
+from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.table import Entry
 
 log = logging.getLogger(__name__)
@@ -54,17 +54,17 @@ def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
 def held(known: int) -> tuple[str, str, int]:
     """(protocol, address, port) of a relay's number. Pure."""
     protocol = "udp" if known & _UDP else "tcp"
-    return protocol, *place(known & ~_UDP)
+    return protocol, *listen_address(known & ~_UDP)
 
 
-class Carrier:
+class PortProxy:
     """One per daemon. Containers start without waiting for the relay. Until the relay has a port, connections wait in
     the socket that reserves the port."""
 
     def __init__(self, directory: Path, ports: HostPorts) -> None:
         """`directory`: for the relay's socket."""
         self._changed = asyncio.Event()
-        self._relays = Relays(directory, self._changed.set)
+        self._proxy_client = ProxyClient(directory, self._changed.set)
         self._ports = ports
         self._wanted: dict[int, Entry] = {}
         self._found: set[int] = set()
@@ -75,7 +75,7 @@ class Carrier:
     async def take_up(self) -> None:
         """Take over the sockets of a relay that ran on without a daemon. `begin` must follow."""
         try:
-            for known, listener in (await self._relays.find()).items():
+            for known, listener in (await self._proxy_client.find()).items():
                 self._ports.take_up(*held(known), listener)
                 self._found.add(known)
         except ShoalError as error:
@@ -97,7 +97,7 @@ class Carrier:
             await self._owner.close()
         if not (self._wanted or self._found):
             await self._bring()
-        await self._relays.close()
+        await self._proxy_client.close()
 
     def carry(self, published: Iterable[PublishedPort]) -> None:
         """Accept connections on these ports soon."""
@@ -118,7 +118,7 @@ class Carrier:
     async def _drop(self, gone: Collection[int]) -> None:
         async with self._talking:
             try:
-                await self._relays.drop(gone)
+                await self._proxy_client.drop(gone)
             except ShoalError as error:
                 log.error("relay keeps published ports error=%s", error)
         self._changed.set()
@@ -151,8 +151,8 @@ class Carrier:
                     listeners[known] = listener
             try:
                 if listeners:
-                    await self._relays.serve({each: wanted[each] for each in listeners}, listeners)
-                await self._relays.keep_only(listeners.keys() | self._found, ())
+                    await self._proxy_client.serve({each: wanted[each] for each in listeners}, listeners)
+                await self._proxy_client.keep_only(listeners.keys() | self._found, ())
             except (ShoalError, OSError) as error:
                 log.error("containers are not reached by IPv6 error=%s", error)
                 return False

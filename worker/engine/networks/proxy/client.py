@@ -29,7 +29,7 @@ from worker.engine.networks.proxy.table import Entry
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-ANSWER_S = 5.0
+RESPONSE_S = 5.0
 PROGRAM = Path(__file__).with_name("main.py")
 _CREDENTIALS = struct.Struct("3i")
 _ENVIRONMENT = {"LC_ALL": "C.UTF-8"}
@@ -60,7 +60,7 @@ class Link:
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._channel = Channel(connection)
         try:
-            connection.settimeout(ANSWER_S)
+            connection.settimeout(RESPONSE_S)
             connection.connect(str(path))
             peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
             self.pid: int = _CREDENTIALS.unpack(peer)[0]
@@ -71,10 +71,10 @@ class Link:
 
     def hello(self) -> None:
         """First of all."""
-        answer, _ = self.ask({"do": "hello"})
-        self.retired = bool(answer["retired"])
-        self.current = answer["version"] == version() and not self.retired
-        self.ports = set(answer["ports"])
+        response, _ = self.ask({"do": "hello"})
+        self.retired = bool(response["retired"])
+        self.current = response["version"] == version() and not self.retired
+        self.ports = set(response["ports"])
 
     def ask(self, message: Message, descriptor: int | None = None) -> tuple[Message, int | None]:
         """Say a line and hear the answer."""
@@ -114,8 +114,8 @@ class Link:
             listener = None if port in self.ports else listeners.get(port)
             if port in self.ports or listener is not None:
                 message = {"do": "serve", "port": port, "entry": entry}
-                answer, _ = self.ask(message, None if listener is None else listener.fileno())
-                changed += answer["changed"]
+                response, _ = self.ask(message, None if listener is None else listener.fileno())
+                changed += response["changed"]
                 self.ports.add(port)
                 self.entries[port] = entry
         return changed
@@ -138,7 +138,7 @@ class Link:
         os.close(self.pidfd)
 
 
-class Relays:
+class ProxyClient:
     """All relays of this host. Without relayed ports, no process runs."""
 
     def __init__(self, directory: Path, ended: Callable[[], None]) -> None:
@@ -192,7 +192,7 @@ class Relays:
         self,
         wanted: Mapping[int, Entry],
         listeners: Mapping[int, socket.socket],
-        gate: Path | None = None,
+        ingress_sandbox: Path | None = None,
         *,
         all_of_it: bool = False,
     ) -> int:
@@ -200,14 +200,14 @@ class Relays:
 
         Args:
             listeners: sockets by port; a port without a socket is left out.
-            gate: the namespace from which tasks are reached; None for the host's own.
+            ingress_sandbox: the namespace from which tasks are reached; None for the host's own.
             all_of_it: send all entries, also those that the relay should know.
 
         Raises Internal.
         """
         link = self._current or await self._start()
-        if gate is not None:
-            await self._talk(link, partial(link.enter, gate))
+        if ingress_sandbox is not None:
+            await self._talk(link, partial(link.enter, ingress_sandbox))
         return await self._talk(link, partial(link.serve, wanted, listeners, all_of_it=all_of_it))
 
     async def drop(self, ports: Collection[int]) -> None:

@@ -94,10 +94,10 @@ class Datagrams:
                 made.close()
             return None
         flow = self._flows[client, info] = Flow(client, info, made)
-        self._owner.reactor.add(made.fileno(), IN, lambda _: self._answer(flow))
+        self._owner.reactor.add(made.fileno(), IN, lambda _: self._forward_reply(flow))
         return flow
 
-    def _answer(self, flow: Flow) -> None:
+    def _forward_reply(self, flow: Flow) -> None:
         for _ in range(AT_ONCE):
             try:
                 data = flow.socket.recv(_SIZE)

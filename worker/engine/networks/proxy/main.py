@@ -64,7 +64,7 @@ class Port:
     """None for a TCP port."""
 
 
-class Relay:
+class Proxy:
     """All ports and streams. Single-threaded."""
 
     def __init__(self, control: socket.socket, version: str) -> None:
@@ -82,7 +82,7 @@ class Relay:
         self._buried: list[socket.socket] = []
         self._dropped: list[Channel] = []
         """Daemons that have dropped a port. They hear of the end when its socket is closed: then the port is free."""
-        self._room = (_raise_limit() - SPARE_DESCRIPTORS) // 2
+        self._capacity = (_raise_limit() - SPARE_DESCRIPTORS) // 2
         self._paused_until: float | None = None
         self._retired = False
         self.reactor.add(control.fileno(), IN, self._greet)
@@ -142,7 +142,7 @@ class Relay:
             port.datagrams.pass_on((port.entry.near[0], port.entry.port))
             return
         for _ in range(ACCEPTS):
-            if len(self._open) >= self._room:
+            if len(self._open) >= self._capacity:
                 self._pause()
                 return
             try:
@@ -158,7 +158,7 @@ class Relay:
         client.setblocking(False)
         port.turn += 1
         servers = [(server, port.entry.port) for server in in_turn(port.entry, port.turn)]
-        greeting = b"" if port.entry.plain else header(_place(address), _place(client.getsockname()))
+        greeting = b"" if port.entry.plain else header(_address(address), _address(client.getsockname()))
         stream = Stream(self, client, greeting, servers)
         self._open.add(stream)
         self._looking.add(stream)
@@ -195,7 +195,7 @@ class Relay:
         try:
             for message, descriptor in channel.read():
                 try:
-                    self._answer(channel, message, descriptor)
+                    self._respond(channel, message, descriptor)
                 finally:
                     if descriptor is not None:
                         os.close(descriptor)
@@ -206,7 +206,7 @@ class Relay:
             self.reactor.drop(channel.socket.fileno())
             channel.close()
 
-    def _answer(self, channel: Channel, message: Message, descriptor: int | None) -> None:
+    def _respond(self, channel: Channel, message: Message, descriptor: int | None) -> None:
         what, number = message["do"], message.get("port", 0)
         if what == "hello":
             ports = [number for number, port in self._ports.items() if port.closes_s is None]
@@ -272,7 +272,7 @@ class Relay:
         self._buried.append(port.listener)
 
 
-def _place(address: tuple[Any, ...]) -> Address:
+def _address(address: tuple[Any, ...]) -> Address:
     """Address and port of a socket's address. A link-local IPv6 address names its interface, too."""
     return str(address[0]).partition("%")[0], int(address[1])
 
@@ -299,9 +299,9 @@ def _enter(namespace: int) -> None:
 
 def main(path: str, version: str) -> None:
     """Start the relay as a background process; return when the relay listens at `path`."""
-    ready, tell = os.pipe()
+    ready, notify = os.pipe()
     if os.fork() != 0:
-        os.close(tell)
+        os.close(notify)
         os._exit(0 if os.read(ready, 1) else 1)
     try:
         control = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -309,10 +309,10 @@ def main(path: str, version: str) -> None:
         # in the relay's own process, because the daemon asks the kernel for the id of the listening process
         control.listen(16)
         control.setblocking(False)
-        relay = Relay(control, version)
+        relay = Proxy(control, version)
         keep([Capability.SYS_ADMIN], for_good=True)  # to enter the gate's namespace
-        os.write(tell, b"1")
-        os.close(tell)
+        os.write(notify, b"1")
+        os.close(notify)
         _detach()
         relay.run()
     except BaseException:  # noqa: BLE001 - the last line of defence: leave a trace for the daemon's log

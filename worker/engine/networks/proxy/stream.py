@@ -22,10 +22,10 @@ from worker.engine.runtime.reactor import GONE, IN, OUT, Reactor
 READ_BYTES = 64 * 1024
 READS = 8
 """Reads in one direction before other streams get a turn."""
-PATIENCE_S = 1.5
+TIMEOUT_S = 1.5
 """Time for a task to answer while there are other tasks to try. It is longer than the repetition of a lost packet
 takes."""
-LAST_PATIENCE_S = 10.0
+LAST_TIMEOUT_S = 10.0
 
 _ENDS = select.EPOLLRDHUP | GONE
 _EVENTS = IN | OUT | select.EPOLLRDHUP | select.EPOLLET
@@ -121,7 +121,7 @@ class Stream:
 
     def begin(self) -> None:
         """Once."""
-        self._owner.reactor.add(self._client.socket.fileno(), _EVENTS, self._client_told)
+        self._owner.reactor.add(self._client.socket.fileno(), _EVENTS, self._client_event)
         self.try_next()
 
     # --- finding a server ----------------------------------------------------------------------------------------
@@ -138,9 +138,9 @@ class Stream:
                 break
             keep_alive(server)
             if server.connect_ex(address) in (0, errno.EINPROGRESS):
-                self.until_s = time.monotonic() + (PATIENCE_S if self._addresses else LAST_PATIENCE_S)
+                self.until_s = time.monotonic() + (TIMEOUT_S if self._addresses else LAST_TIMEOUT_S)
                 self._server = End(server)
-                self._owner.reactor.add(server.fileno(), _EVENTS, self._server_told)
+                self._owner.reactor.add(server.fileno(), _EVENTS, self._server_event)
                 return
             self._owner.bury(server)
         self._reset()
@@ -151,7 +151,7 @@ class Stream:
             self._owner.bury(self._server.socket)
             self._server = None
 
-    def _server_told(self, events: int) -> None:
+    def _server_event(self, events: int) -> None:
         assert self._server is not None
         self._server.note(events)
         if not self.settled:
@@ -164,7 +164,7 @@ class Stream:
             self._server.waiting = self._greeting
         self.work()
 
-    def _client_told(self, events: int) -> None:
+    def _client_event(self, events: int) -> None:
         self._client.note(events)
         if self.settled:
             self.work()

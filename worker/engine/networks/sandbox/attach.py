@@ -9,31 +9,31 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import Conflict
-from base.histogram import Durations
+from base.histogram import DurationHistogram
 from worker.engine.interfaces import NetworkRequest, Sandbox
 from worker.engine.networks import validate
-from worker.engine.networks.deps import Kit
+from worker.engine.networks.deps import Deps
 from worker.engine.networks.dns.files import only_host_reaches
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.overlay.attachments import Guests
+from worker.engine.networks.overlay.attachments import Attachments
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.sandbox import views
-from worker.engine.networks.sandbox.join import Places
-from worker.engine.networks.sandbox.release import Leaving
-from worker.engine.networks.service import Administration
+from worker.engine.networks.sandbox.join import Joiner
+from worker.engine.networks.sandbox.release import Releaser
+from worker.engine.networks.service import NetworkService
 
 
-class Attaching:
+class Attacher:
     """One per controller."""
 
     def __init__(
         self,
-        kit: Kit,
+        deps: Deps,
         namespaces: Path,
-        administration: Administration,
-        guests: Guests,
-        leaving: Leaving,
-        places: Places,
+        administration: NetworkService,
+        attachments: Attachments,
+        leaving: Releaser,
+        joiner: Joiner,
         moved: Callable[[SandboxRecord], None],
     ) -> None:
         """
@@ -41,39 +41,39 @@ class Attaching:
             namespaces: the directory for the containers' network namespaces.
             moved: called with each container that has come or gone.
         """
-        self.attached, self.detached = Durations(), Durations()
-        self._kit = kit
+        self.attached, self.detached = DurationHistogram(), DurationHistogram()
+        self._deps = deps
         self._namespaces = namespaces
         self._administration = administration
-        self._guests = guests
+        self._attachments = attachments
         self._leaving = leaving
-        self._places = places
+        self._joiner = joiner
         self._moved = moved
 
     async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
         """See `parts.Networks.attach`."""
-        async with self._kit.turns.of(request.container_id):
+        async with self._deps.turns.of(request.container_id):
             await self._detach(request.container_id)
             # A container that starts again has its address again: others may have looked it up only once.
             await self._leaving.over(request.container_id)
             try:
                 with self.attached.timed():
-                    return await self._attach(await self._guests.place(request), placed)
+                    return await self._attach(await self._attachments.attach(request), placed)
             finally:
-                self._guests.done(request.container_id)
+                self._attachments.done(request.container_id)
 
     async def _attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
         record = await self._plan(request)
-        if only_host_reaches(record, self._kit.config):
+        if only_host_reaches(record, self._deps.config):
             record = replace(record, embedded_dns=True)
-        record = await self._places.join(record, userns=request.userns, placed=lambda made: placed(views.view(made)))
+        record = await self._joiner.join(record, userns=request.userns, placed=lambda made: placed(views.view(made)))
         self._moved(record)
-        self._tell_ends("connect", record)
+        self._emit_disconnects("connect", record)
         return views.view(record)
 
     async def _plan(self, request: NetworkRequest) -> SandboxRecord:
         """Allocate the addresses. Wait for an address if its last container is just leaving."""
-        check = partial(validate.check, request, self._kit.catalog, self._kit.config, stored=True)
+        check = partial(validate.check, request, self._deps.catalog, self._deps.config, stored=True)
         networks = check()
         if await self._administration.make_gateway(networks):
             networks = check()  # with the new bridge
@@ -88,28 +88,28 @@ class Attaching:
     def _allocate(self, request: NetworkRequest, networks: Sequence[NetworkRecord]) -> SandboxRecord:
         files_of = ""
         if request.mode.startswith("container:"):
-            other = self._kit.book.find(request.mode.partition(":")[2])
+            other = self._deps.sandboxes.find(request.mode.partition(":")[2])
             files_of = (other.files_of or other.directory) if other else ""
-        return sandbox_plan.sandbox(request, networks, self._kit.catalog, self._namespaces, files_of)
+        return sandbox_plan.sandbox(request, networks, self._deps.catalog, self._namespaces, files_of)
 
     async def detach(self, container_id: str) -> None:
         """See `parts.Networks.detach`. Ports and namespace are gone on return."""
-        async with self._kit.turns.of(container_id):
+        async with self._deps.turns.of(container_id):
             with self.detached.timed():
                 await self._detach(container_id)
 
     async def _detach(self, container_id: str) -> None:
-        record = self._kit.book.get(container_id)
+        record = self._deps.sandboxes.get(container_id)
         if record is None:
             return
-        await self._places.leave(record, wait=False)
-        self._guests.tidy()
+        await self._joiner.leave(record, wait=False)
+        self._attachments.tidy()
         self._moved(record)
-        self._tell_ends("disconnect", record)
+        self._emit_disconnects("disconnect", record)
 
-    def _tell_ends(self, action: str, record: SandboxRecord) -> None:
+    def _emit_disconnects(self, action: str, record: SandboxRecord) -> None:
         """Publish an event for each endpoint. An overlay has no name to tell once the managers have taken the overlay
         away."""
         for made in record.endpoints:
-            if (network := self._kit.catalog.networks.get(made.network_id)) is not None:
-                self._kit.tell(action, network, record.container_id)
+            if (network := self._deps.catalog.networks.get(made.network_id)) is not None:
+                self._deps.emit(action, network, record.container_id)

@@ -19,9 +19,9 @@ from api.errors import Internal
 from worker.engine.database.records import Put
 from worker.engine.networks import model
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.deps import FAILED, Kit
+from worker.engine.networks.deps import FAILED, Deps
 from worker.engine.networks.dns import files
-from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.kernel.linkplans import EndpointPlan
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import vxlan
@@ -29,16 +29,16 @@ from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.ports import mapper as port_mapper
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
-from worker.engine.networks.sandbox.release import Leaving
+from worker.engine.networks.sandbox.release import Releaser
 
 
-class Places:
+class Joiner:
     """One per controller. Callers hold the container's turn."""
 
-    def __init__(self, kit: Kit, overlays: Overlays, answering: Answering, leaving: Leaving) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, overlays: Overlays, resolver: EmbeddedResolver, leaving: Releaser) -> None:
+        self._deps = deps
         self._overlays = overlays
-        self._answering = answering
+        self._resolver = resolver
         self._leaving = leaving
 
     async def join(
@@ -61,26 +61,26 @@ class Places:
         """
         try:
             if before is None:  # the managers gave a running container its address a moment ago
-                self._overlays.check_place(record)
-            record = port_mapper.with_ports(record, self._kit.catalog, self._kit.plumbing, self._kit.config)
+                self._overlays.check_endpoint(record)
+            record = port_mapper.with_ports(record, self._deps.catalog, self._deps.kernel, self._deps.config)
             if before is None and record.owned:
-                inode = await self._kit.plumbing.make_namespace(Path(record.netns), userns)
+                inode = await self._deps.kernel.make_namespace(Path(record.netns), userns)
                 record = replace(record, netns_inode=inode)
-            await self._kit.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
-            self._kit.book.remember(record)
+            await self._deps.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
+            self._deps.sandboxes.remember(record)
             if before is None:
-                files.write_files(record, self._config(), self._kit.book.names)
+                files.write_files(record, self._config(), self._deps.sandboxes.names)
                 placed(record)
             new = sandbox_plan.beyond(record, before)
             await self._overlays.join(new)
             interfaces = {made.interface for made in new.endpoints}
             for plan in self._links(record):
                 if plan.interface in interfaces:
-                    await self._kit.plumbing.join(record, plan)
+                    await self._deps.kernel.join(record, plan)
             if before is not None:
                 led_away = sandbox_plan.beyond(before, record).published
-                await self._kit.plumbing.unpublish(led_away, keeping=record.published)
-            await self._kit.plumbing.publish(new.published)
+                await self._deps.kernel.unpublish(led_away, keeping=record.published)
+            await self._deps.kernel.publish(new.published)
             await self._overlays.settle(record)
             await self._name(record, before)
         except BaseException as error:
@@ -95,10 +95,10 @@ class Places:
         leaves a user's changes to the files alone."""
         starts_dns = record.embedded_dns and (before is None or not before.embedded_dns)
         if starts_dns:
-            await self._answering.serve(record)
+            await self._resolver.serve(record)
         if before is not None:
             write = files.write_files if starts_dns else files.write_hosts
-            write(record, self._config(), self._kit.book.names)
+            write(record, self._config(), self._deps.sandboxes.names)
 
     async def leave(self, record: SandboxRecord, rest: SandboxRecord | None = None, *, wait: bool = True) -> None:
         """Take away the endpoints and published ports that `record` has beyond `rest`; without a rest the whole
@@ -109,18 +109,18 @@ class Places:
         """
         left = sandbox_plan.beyond(record, rest)
         if rest is None:
-            self._kit.book.forget(record)
+            self._deps.sandboxes.forget(record)
         else:
-            self._kit.book.remember(rest)
+            self._deps.sandboxes.remember(rest)
         try:
             if rest is None:
-                await self._answering.stop(record)
-                await self._kit.plumbing.tear_down(record)
+                await self._resolver.stop(record)
+                await self._deps.kernel.tear_down(record)
             else:
                 if record.embedded_dns and not rest.embedded_dns:
-                    await self._answering.withdraw(record)
-                await self._kit.plumbing.unpublish(left.published, keeping=rest.published)
-                await self._kit.plumbing.unlink(record, left.endpoints, self._links(rest))
+                    await self._resolver.withdraw(record)
+                await self._deps.kernel.unpublish(left.published, keeping=rest.published)
+                await self._deps.kernel.unlink(record, left.endpoints, self._links(rest))
         finally:
             if wait:
                 await self._leaving.finish(left, rest)
@@ -128,19 +128,19 @@ class Places:
                 self._leaving.begin(left)
             await self._overlays.leave(left)
         if rest is not None:
-            await self._kit.plumbing.publish(sandbox_plan.beyond(rest, record).published)
+            await self._deps.kernel.publish(sandbox_plan.beyond(rest, record).published)
             if any(made.overlay for made in left.endpoints):
                 await self._overlays.settle(rest)
-            files.follow_leaving(rest, left.endpoints, self._config(), self._kit.book.names)
+            files.follow_leaving(rest, left.endpoints, self._config(), self._deps.sandboxes.names)
 
     def _config(self) -> NetworkConfig:
         """As with dockerd, `host-gateway` stands for the default bridge's addresses on all networks: there the host's
         services and firewalls expect containers."""
-        config, bridge = self._kit.config, self._kit.catalog.named(model.BRIDGE)
+        config, bridge = self._deps.config, self._deps.catalog.named(model.BRIDGE)
         if config.host_gateway_ips or bridge is None:
             return config
         six = [bridge.pool6.gateway] if bridge.ipv6 and bridge.pool6 is not None else []
         return msgspec.structs.replace(config, host_gateway_ips=(bridge.gateway, *six))
 
     def _links(self, record: SandboxRecord) -> list[EndpointPlan]:
-        return sandbox_links.plans(record, self._kit.catalog, self._overlays.directory, vxlan.BRIDGE)
+        return sandbox_links.plans(record, self._deps.catalog, self._overlays.directory, vxlan.BRIDGE)

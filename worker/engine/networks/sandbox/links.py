@@ -8,10 +8,10 @@ from api.types.network import OPTION_MTU
 from worker.engine.networks import endpointoptions, macvlan
 from worker.engine.networks.kernel.linkplans import EndpointPlan
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
-def plans(sandbox: SandboxRecord, catalog: Catalog, overlays: Path, overlay_bridge: str) -> list[EndpointPlan]:
+def plans(sandbox: SandboxRecord, catalog: NetworkStore, overlays: Path, overlay_bridge: str) -> list[EndpointPlan]:
     """The links of a sandbox. Networks that the catalog has lost are left out: the links exist already.
 
     Args:

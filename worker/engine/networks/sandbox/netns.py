@@ -27,7 +27,7 @@ from worker.engine.networks.kernel.forwarding import Forwarding
 from worker.engine.networks.kernel.hostaddresses import address_of
 from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
 from worker.engine.networks.kernel.links import Links
-from worker.engine.networks.kernel.netnspool import Spares
+from worker.engine.networks.kernel.netnspool import NetnsPool
 from worker.engine.networks.model import (
     GATEWAY_NETWORK,
     ISOLATED,
@@ -37,8 +37,8 @@ from worker.engine.networks.model import (
     PublishedPort,
     SandboxRecord,
 )
-from worker.engine.networks.ports.allocator import HostPorts, PortWish
-from worker.engine.networks.ports.proxy import Carrier
+from worker.engine.networks.ports.allocator import HostPorts, PortRequest
+from worker.engine.networks.ports.proxy import PortProxy
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ LINK_GONE_S = 1.0
 _POLL_S = 0.01
 
 
-class Plumbing:
+class SandboxKernel:
     """Owns the threads and sockets to the kernel."""
 
     def __init__(
@@ -65,14 +65,14 @@ class Plumbing:
         self.table = table
         self.rules = HostRules(table, wanted, Forwarding(notes), open_router=open_router)
         self.ports = HostPorts()
-        self.carrier = Carrier(notes / "carrier", self.ports)
-        self.spares = Spares()
+        self.port_proxy = PortProxy(notes / "carrier", self.ports)
+        self.spares = NetnsPool()
         self._pool = Pool("netlink", 1)
         self._links: Links | None = None
 
     async def close(self) -> None:
         """Close threads and sockets; links, namespaces and rules stay."""
-        await self.carrier.close()
+        await self.port_proxy.close()
         self.ports.close()
         await self.spares.close()
         if self._links is not None:
@@ -146,22 +146,24 @@ class Plumbing:
 
     # --- sandboxes --------------------------------------------------------------------------------------------
 
-    def take_ports(self, wished: Iterable[PortWish], target: Callable[[str, str], str]) -> tuple[PublishedPort, ...]:
+    def take_ports(
+        self, requested_items: Iterable[PortRequest], target: Callable[[str, str], str]
+    ) -> tuple[PublishedPort, ...]:
         """Reserve all ports or none. `target` gives the container's address for a protocol and an address of the host.
         Raises PortInUse."""
         taken: list[PublishedPort] = []
         try:
-            for wish in wished:
-                port = self.ports.take(wish)
+            for requested in requested_items:
+                port = self.ports.take(requested)
                 taken.extend(
                     PublishedPort(
-                        protocol=wish.protocol,
+                        protocol=requested.protocol,
                         host_ip=host_ip,
                         host_port=port,
-                        container_ip=target(wish.protocol, host_ip),
-                        container_port=wish.container_port,
+                        container_ip=target(requested.protocol, host_ip),
+                        container_port=requested.container_port,
                     )
-                    for host_ip in wish.host_ips
+                    for host_ip in requested.host_ips
                 )
         except BaseException:
             self.give_back(taken)
@@ -179,7 +181,7 @@ class Plumbing:
     async def publish(self, published: Sequence[PublishedPort]) -> None:
         """Lead ports to containers. The ports must be among the `wanted` ports of `HostRules` already."""
         await self.rules.publish([port for port in published if port.by_rule])
-        self.carrier.carry(published)
+        self.port_proxy.carry(published)
         await self._forget_flows(published)
         faultpoint.reach("ports.published")
 
@@ -187,7 +189,7 @@ class Plumbing:
         """Take back the rules, then the sockets that reserve the ports: so no port is free while a rule still leads
         somewhere. The sockets of `keeping` stay. Idempotent."""
         try:
-            await self.carrier.leave(published)
+            await self.port_proxy.leave(published)
             await self.rules.unpublish([port for port in published if port.by_rule])
             await self._forget_flows(published)
         finally:

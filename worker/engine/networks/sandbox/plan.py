@@ -19,16 +19,16 @@ from worker.engine.networks.endpoints import endpoint
 from worker.engine.networks.model import (
     BRIDGE,
     CONTAINER,
-    GATE,
     GATEWAY_NETWORK,
     HOST,
+    INGRESS_SANDBOX,
     NONE,
     EndpointRecord,
     NetworkRecord,
     SandboxRecord,
 )
 from worker.engine.networks.ports import allocator as port_allocator
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 _DEFAULT = ("", "default", BRIDGE)
 """Modes of the default bridge."""
@@ -41,15 +41,15 @@ def kind_of(mode: str) -> str:
     return CONTAINER if mode.startswith("container:") else BRIDGE
 
 
-def wanted_networks(request: NetworkRequest, catalog: Catalog) -> list[NetworkRecord]:
+def wanted_networks(request: NetworkRequest, catalog: NetworkStore) -> list[NetworkRecord]:
     """The networks to join, the mode's own first. Raises NotFound, Conflict (host or none beside more
     networks)."""
     kind = kind_of(request.mode)
     if kind == CONTAINER or request.alone:
         return []
     absent = _DEFAULT if catalog.named(BRIDGE) is None else ()
-    asked = [ref for ref in (request.mode or BRIDGE, *sorted(request.endpoints)) if ref not in absent]
-    found = list({network.id: network for network in map(catalog.resolve, asked)}.values())
+    requested = [ref for ref in (request.mode or BRIDGE, *sorted(request.endpoints)) if ref not in absent]
+    found = list({network.id: network for network in map(catalog.resolve, requested)}.values())
     if any(network.config_only for network in found):
         raise _config_only()
     if len(found) > 1 and any(not network.joinable for network in found):
@@ -69,7 +69,7 @@ def settings_for(network: NetworkRecord, request: NetworkRequest) -> EndpointSet
 
 
 def sandbox(
-    request: NetworkRequest, networks: Sequence[NetworkRecord], catalog: Catalog, directory: Path, files_of: str
+    request: NetworkRequest, networks: Sequence[NetworkRecord], catalog: NetworkStore, directory: Path, files_of: str
 ) -> SandboxRecord:
     """The record of a new sandbox, without ports. On failure no address stays allocated."""
     kind = kind_of(request.mode)
@@ -98,10 +98,10 @@ def sandbox(
         without_ipv6=request.without_ipv6,
         files_of=files_of,
     )
-    wishes = [(network, settings_for(network, request)) for network in networks]
-    if wishes and not wishes[0][1].mac_address:  # the container's own hardware address is for its first network
-        wishes[0] = networks[0], replace(wishes[0][1], mac_address=request.mac_address)
-    record = _joined(record, wishes, catalog)
+    requests = [(network, settings_for(network, request)) for network in networks]
+    if requests and not requests[0][1].mac_address:  # the container's own hardware address is for its first network
+        requests[0] = networks[0], replace(requests[0][1], mac_address=request.mac_address)
+    record = _joined(record, requests, catalog)
     if (
         request.mode in _DEFAULT and not request.alone and catalog.named(BRIDGE) is None
     ):  # without a default bridge the container is alone
@@ -111,7 +111,7 @@ def sandbox(
 
 
 def connected(
-    sandbox: SandboxRecord, network: NetworkRecord, settings: EndpointSettings, catalog: Catalog
+    sandbox: SandboxRecord, network: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore
 ) -> SandboxRecord:
     """The sandbox of a running container with `network` added. An overlay brings the container's way to the world
     along. On failure no address stays allocated.
@@ -128,17 +128,17 @@ def connected(
     if not network.joinable:
         raise Forbidden(f"container cannot be connected to network {network.name}")
     if not network.is_overlay:
-        addresses.wished(network, settings, catalog)
+        addresses.requested(network, settings, catalog)
     if any(made.network_id == network.id for made in sandbox.endpoints):
         raise Forbidden(f"endpoint with name {sandbox.container_name} already exists in network {network.name}")
-    wishes = [(network, replace(settings, mac_address=""))]  # as dockerd, which heeds the address only at a start
+    requests = [(network, replace(settings, mac_address=""))]  # as dockerd, which heeds the address only at a start
     gateway = catalog.named(GATEWAY_NETWORK)
     if gateway is not None and network.is_overlay and not network.internal and sandbox.way_out is None:
-        wishes.append((gateway, EndpointSettings()))
-    return _joined(sandbox, wishes, catalog)
+        requests.append((gateway, EndpointSettings()))
+    return _joined(sandbox, requests, catalog)
 
 
-def disconnected(sandbox: SandboxRecord, network: NetworkRecord, catalog: Catalog) -> SandboxRecord:
+def disconnected(sandbox: SandboxRecord, network: NetworkRecord, catalog: NetworkStore) -> SandboxRecord:
     """The sandbox of a running container without `network`. With the last overlay goes the container's way to the
     world. A container that leaves `none` may join others. Raises NotFound, Forbidden, InvalidArgument."""
     left = next((made for made in sandbox.endpoints if made.network_id == network.id), None)
@@ -171,24 +171,24 @@ def beyond(record: SandboxRecord, other: SandboxRecord | None) -> SandboxRecord:
     )
 
 
-def needs_dns(sandbox: SandboxRecord, catalog: Catalog) -> bool:
+def needs_dns(sandbox: SandboxRecord, catalog: NetworkStore) -> bool:
     """Whether the container is on a network of the user's, where the embedded DNS answers."""
     found = (catalog.networks.get(made.network_id) for made in sandbox.endpoints)
     return any(network is not None and not network.predefined for network in found)
 
 
 def _joined(
-    sandbox: SandboxRecord, wishes: Iterable[tuple[NetworkRecord, EndpointSettings]], catalog: Catalog
+    sandbox: SandboxRecord, requests: Iterable[tuple[NetworkRecord, EndpointSettings]], catalog: NetworkStore
 ) -> SandboxRecord:
     """The sandbox with an endpoint more for each wish. On failure no address stays allocated."""
     record = sandbox
     try:
-        for network, settings in wishes:
+        for network, settings in requests:
             record = replace(record, endpoints=(*record.endpoints, endpoint(network, settings, record, catalog)))
     except BaseException:
         addresses.release(beyond(record, sandbox).endpoints, catalog)
         raise
-    served = needs_dns(record, catalog) and record.container_id != GATE
+    served = needs_dns(record, catalog) and record.container_id != INGRESS_SANDBOX
     return replace(record, embedded_dns=record.embedded_dns or served)
 
 

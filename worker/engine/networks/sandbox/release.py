@@ -8,15 +8,15 @@ import asyncio
 from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import addresses, model
-from worker.engine.networks.deps import Kit
+from worker.engine.networks.deps import Deps
 from worker.engine.networks.model import SandboxRecord
 
 
-class Leaving:
+class Releaser:
     """One per controller."""
 
-    def __init__(self, kit: Kit) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
         self._owner = TaskOwner("leaving")
         self._tasks: dict[tuple[str, str], asyncio.Task[None]] = {}
         """By the ids of container and sandbox."""
@@ -35,11 +35,11 @@ class Leaving:
     async def finish(self, left: SandboxRecord, rest: SandboxRecord | None = None) -> None:
         """Wait until the links of `left` are gone, then free the addresses and write the record of the `rest`. Without
         a rest the sandbox's record is deleted."""
-        await self._kit.plumbing.links_gone(left)
-        await self._kit.plumbing.forget_flows_to(left)
-        addresses.release(left.endpoints, self._kit.catalog)
+        await self._deps.kernel.links_gone(left)
+        await self._deps.kernel.forget_flows_to(left)
+        addresses.release(left.endpoints, self._deps.catalog)
         change = Delete(model.SANDBOXES, left.id) if rest is None else Put(model.SANDBOXES, rest.id, rest)
-        await self._kit.records.write(change, fleeting=True)
+        await self._deps.records.write(change, fleeting=True)
 
     async def over(self, container_id: str = "") -> None:
         """Wait for all sandboxes that are leaving now, or for those of one container."""

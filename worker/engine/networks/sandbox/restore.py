@@ -12,32 +12,32 @@ from msgspec.structs import replace
 from api.errors import ShoalError
 from worker.engine.database.records import Delete
 from worker.engine.networks import model
-from worker.engine.networks.deps import Kit
-from worker.engine.networks.dns.resolver import Answering
+from worker.engine.networks.deps import Deps
+from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.ports import mapper as port_mapper
-from worker.engine.networks.sandbox.join import Places
+from worker.engine.networks.sandbox.join import Joiner
 
 log = logging.getLogger(__name__)
 
 
-class Restoring:
+class SandboxRestorer:
     """One per controller."""
 
-    def __init__(self, kit: Kit, namespaces: Path, answering: Answering, places: Places) -> None:
-        self._kit = kit
+    def __init__(self, deps: Deps, namespaces: Path, resolver: EmbeddedResolver, joiner: Joiner) -> None:
+        self._deps = deps
         self._namespaces = namespaces
-        self._answering = answering
-        self._places = places
+        self._resolver = resolver
+        self._joiner = joiner
 
     async def take_up(self) -> None:
         """Read the records of all sandboxes, and hold the addresses and ports again."""
-        found = await self._kit.records.all(model.SANDBOXES, SandboxRecord)
+        found = await self._deps.records.all(model.SANDBOXES, SandboxRecord)
         for sandbox in await self._present(list(found.values())):
-            self._kit.book.take_up(sandbox)
+            self._deps.sandboxes.take_up(sandbox)
             for port in sandbox.on_host:
-                place, ports = (port.protocol, port.host_ip, port.host_port), self._kit.plumbing.ports
-                if ports.socket_of(*place) is None and not ports.hold_again(*place):
+                key, ports = (port.protocol, port.host_ip, port.host_port), self._deps.kernel.ports
+                if ports.socket_of(*key) is None and not ports.hold_again(*key):
                     log.warning("published port is also used by another program port=%s", port.host_port)
 
     async def _present(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
@@ -48,11 +48,11 @@ class Restoring:
         for record in found:
             claims = _claims(record)
             rivals = {holders[claim] for claim in claims if claim in holders} & kept.keys()
-            lost = {record.id} if rivals and not await self._kit.plumbing.namespace_of(record) else rivals
+            lost = {record.id} if rivals and not await self._deps.kernel.namespace_of(record) else rivals
             for past in map(kept.pop, lost):
                 log.info("sandbox of a past run removed container=%s", past.container_id[:12])
-                await self._kit.plumbing.links_gone(past)
-                await self._kit.records.write(Delete(model.SANDBOXES, past.id), fleeting=True)
+                await self._deps.kernel.links_gone(past)
+                await self._deps.records.write(Delete(model.SANDBOXES, past.id), fleeting=True)
             if record.id in kept:
                 holders |= dict.fromkeys(claims, record.id)
         return list(kept.values())
@@ -60,49 +60,49 @@ class Restoring:
     async def networks(self) -> None:
         """Bridges and rules as the records say. Raises for a predefined network; failures of user networks are
         logged."""
-        for record in self._kit.catalog.with_links():
+        for record in self._deps.catalog.with_links():
             try:
-                await self._kit.plumbing.ensure_network(record)
+                await self._deps.kernel.ensure_network(record)
             except ShoalError as error:
                 if record.predefined:
                     raise
                 log.error("link could not be restored network=%s error=%s", record.name, error)
-        await self._kit.plumbing.rules.write()
+        await self._deps.kernel.rules.write()
 
     async def reconcile(self, running: Collection[str]) -> None:
         """Keep the sandboxes of `running` and of the mesh's gate, and remove all other sandboxes."""
-        for record in list(self._kit.book.all()):
-            if record.container_id == model.GATE:
-                stays = bool(await self._kit.plumbing.namespace_of(record))
+        for record in list(self._deps.sandboxes.all()):
+            if record.container_id == model.INGRESS_SANDBOX:
+                stays = bool(await self._deps.kernel.namespace_of(record))
             else:
                 stays = record.container_id in running
             if not stays:
-                await self._places.leave(record)
-            elif record.owned and record.container_id != model.GATE:
+                await self._joiner.leave(record)
+            elif record.owned and record.container_id != model.INGRESS_SANDBOX:
                 await self._run_on(record)
-        known = {record.netns for record in self._kit.book.all() if record.owned}
-        await self._kit.plumbing.sweep(self._namespaces, known)
-        await self._kit.plumbing.rules.write()
+        known = {record.netns for record in self._deps.sandboxes.all() if record.owned}
+        await self._deps.kernel.sweep(self._namespaces, known)
+        await self._deps.kernel.rules.write()
 
     async def _run_on(self, record: SandboxRecord) -> None:
         """Take up the sandbox of a container that ran on without a daemon: only the DNS server has to be started again.
         An endpoint without a link was being made or removed when the daemon ended. Nobody was told of the endpoint
         yet, so the endpoint is removed."""
-        if not await self._kit.plumbing.namespace_of(record):
+        if not await self._deps.kernel.namespace_of(record):
             log.warning("no network namespace any more container=%s", record.container_id)
             return
-        there = [made for made in record.endpoints if await self._kit.plumbing.endpoint_exists(record, made)]
+        there = [made for made in record.endpoints if await self._deps.kernel.endpoint_exists(record, made)]
         if len(there) < len(record.endpoints):
             log.info("half-made endpoints removed container=%s", record.container_id[:12])
             rest = port_mapper.led_on(replace(record, endpoints=tuple(there)))
-            await self._places.leave(record, rest)
+            await self._joiner.leave(record, rest)
             record = rest
         if record.embedded_dns:
-            await self._answering.serve(record)
+            await self._resolver.serve(record)
 
 
 def _claims(record: SandboxRecord) -> set[Hashable]:
     """Everything that no two sandboxes can share: the container, the ports of the host, the addresses."""
     ports = {(port.protocol, port.host_ip, port.host_port) for port in record.on_host}
-    places = {(made.network_id, address) for made in record.endpoints for address in made.addresses}
-    return {record.container_id, *ports, *places}
+    joiner = {(made.network_id, address) for made in record.endpoints for address in made.addresses}
+    return {record.container_id, *ports, *joiner}

@@ -14,13 +14,13 @@ from worker.engine.interfaces import Sandbox
 from worker.engine.networks.dns.table import NameTable
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.sandbox import views
-from worker.engine.networks.store import Catalog
+from worker.engine.networks.store import NetworkStore
 
 
-class SandboxBook:
+class SandboxStore:
     """The sandboxes by container. A container has at most one."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: NetworkStore) -> None:
         self._catalog = catalog
         self._by_container: dict[str, SandboxRecord] = {}
         self._views: dict[str, tuple[SandboxRecord, Sandbox]] = {}

@@ -21,12 +21,12 @@ from worker.engine.networks.model import (
 
 def endpoint_view(made: EndpointRecord) -> EndpointSettings:
     """As realised."""
-    wished = made.wished_address or made.wished_address6 or made.link_local
+    requested = made.requested_address or made.requested_address6 or made.link_local
     ipam = EndpointIPAMConfig(
-        ipv4_address=made.wished_address, ipv6_address=made.wished_address6, link_local_ips=list(made.link_local)
+        ipv4_address=made.requested_address, ipv6_address=made.requested_address6, link_local_ips=list(made.link_local)
     )
     return EndpointSettings(
-        ipam_config=ipam if wished else None,
+        ipam_config=ipam if requested else None,
         links=list(made.links) or None,
         aliases=_aliases(made) or None,
         network_id=made.network_id,
@@ -41,25 +41,25 @@ def endpoint_view(made: EndpointRecord) -> EndpointSettings:
         driver_opts=made.driver_options or None,
         gw_priority=made.gw_priority,
         dns_names=_dns_names(made),
-        wished_aliases=list(made.aliases if made.wished_aliases is None else made.wished_aliases) or None,
+        requested_aliases=list(made.aliases if made.requested_aliases is None else made.requested_aliases) or None,
     )
 
 
 def at_rest(
-    network: NetworkRecord | None, wish: EndpointSettings, names: Sequence[str], *, ran: bool
+    network: NetworkRecord | None, settings: EndpointSettings, names: Sequence[str], *, ran: bool
 ) -> EndpointSettings:
     """For a container that does not run. `network`: None if it was removed. `names`: the container's own name, short id
     and hostname. As with dockerd, the network's id is known only after the first run."""
     if network is None:
-        return replace(wish, wished_aliases=wish.aliases or None)
-    aliases = list(wish.aliases or ())
+        return replace(settings, requested_aliases=settings.aliases or None)
+    aliases = list(settings.aliases or ())
     if not network.predefined:
         aliases = list(dict.fromkeys([*aliases, *names[1:]]))
     return replace(
-        wish,
+        settings,
         network_id=network.id if ran else "",
         aliases=aliases or None,
-        wished_aliases=wish.aliases or None,
+        requested_aliases=settings.aliases or None,
         dns_names=[*names[:1], *aliases] if ran and aliases else None,
     )
 
