@@ -1,4 +1,4 @@
-"""Small files, whole even after a crash."""
+"""Writes small files atomically, so that they are complete after a crash."""
 
 from __future__ import annotations
 

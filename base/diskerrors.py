@@ -1,4 +1,4 @@
-"""What a full, read-only or failing disk is called when users hear of it."""
+"""Error messages for a full, read-only or failing disk."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def refuses(directory: Path, size: int) -> str:
 
 
 def describe(error: BaseException) -> str:
-    """A sentence for an error that `fails` accepts. The sentence names the directory and its free room."""
+    """A sentence for an error that `fails` accepts. The sentence names the directory and its free space."""
     named = getattr(error, "filename", None)
     path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _home
     if not path.is_absolute() or path.is_relative_to(_home):

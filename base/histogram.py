@@ -1,4 +1,4 @@
-"""Durations of repeated work, counted for a histogram. Cheap enough for constant use."""
+"""A histogram of durations. Cheap enough for constant use."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Small files indispensable to a node. Each is kept twice: the second copy serves when the first is lost or damaged.
+"""Mirrored files: small files that a node cannot do without. Each is kept twice: the mirror copy serves when the first
+is lost or damaged.
 
-The second copy is written after the first, with the same mode. A crash in between leaves an older second copy, so the
+The mirror copy is written after the first, with the same mode. A crash in between leaves an older mirror copy, so the
 first copy counts whenever it is usable.
 """
 
@@ -25,7 +26,7 @@ class MirroredFile(NamedTuple):
 
     @classmethod
     def beside(cls, directory: Path, name: str) -> MirroredFile:
-        """The second copy lies in a directory of its own beside the first copy's directory, which may be lost as a
+        """The mirror copy lies in a directory of its own beside the first copy's directory, which may be lost as a
         whole."""
         return cls(directory / name, directory.with_name(f"{directory.name}.copy") / name)
 

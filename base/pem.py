@@ -1,7 +1,7 @@
 """Certificates and private keys from users, in files as other programs save them.
 
 PEM blocks may have anything around them, in UTF-8 or UTF-16, with any line ends, indented or after a byte order mark,
-which hides the following block from OpenSSL. Any fault is a ValueError with place and reason.
+which hides the following block from OpenSSL. Any error is a ValueError with location and reason.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`python -I -S runas.py USER PROGRAM ...`: run a program as a user without any rights.
+"""`python -I -S runas.py USER PROGRAM ...`: run a program as an unprivileged user.
 
 The daemon can't change the user between fork and exec: Python then copies the whole process, and with it the state of
 all other threads.

@@ -1,7 +1,7 @@
 """Owners of asyncio tasks. Only this module may create a task outside an asyncio.TaskGroup.
 
 A `TaskOwner` holds background work that outlives its first caller. Its tasks have names. A failed task is logged and
-handed to `on_failure`. `close()` cancels all tasks and waits until they are gone.
+passed to `on_failure`. `close()` cancels all tasks and waits until they are gone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Our checks of other people's servers: registries, web pages, volume plugins.
+"""TLS client contexts that verify external servers: registries, web servers, volume plugins.
 
 Python 3.13 and later refuse certificates with faults by RFC 5280, such as a missing authority key identifier. Many
 private authorities issue such certificates, and Docker's clients accept them: so do we.

@@ -1,4 +1,4 @@
-"""Processes without any rights, for what reads bytes of strangers.
+"""Unprivileged processes, for what reads bytes of strangers.
 
 `Unprivileged` starts such a process, and another one when it has died. The daemon opens the sockets that the process
 listens on, and keeps them, so clients wait in their queues meanwhile. A connection between both is all that the process
@@ -37,7 +37,7 @@ class User(IntEnum):
     METRICS = 65521
     NAMES = 65522
     STACKS = 65523
-    """The docker CLI, while it reads compose files of the page's users."""
+    """The docker CLI, while it reads compose files of the web UI's users."""
 
 
 class Unprivileged:

@@ -1,5 +1,5 @@
-"""The start of a process without rights. The daemon runs it as a program, with a name for `ps` and its orders as
-JSON (`unprivileged.py`).
+"""The start of an unprivileged process. The daemon runs it as a program, with a name for `ps` and its options as JSON
+(`unprivileged.py`).
 
 The process is root while it imports its module and while `prepare` reads files. After that it has no rights and no
 files, and only then it reads what others send. `prepare(options)` returns the rest of the program: a coroutine function

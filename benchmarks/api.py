@@ -1,7 +1,7 @@
 """Single requests beside dockerd 26, without the docker CLI, and the least that a container can cost (`floor.py`).
 
 Both engines take turns. Rates are measured on one connection and on sixteen. For names that end in `_old`, shoald
-converts its answers to API 1.24.
+converts its responses to API 1.24.
 """
 
 import asyncio
@@ -142,7 +142,7 @@ async def _rate(socket: Path, path: str, connections: int) -> float:
 
 
 async def _answer(reader: asyncio.StreamReader) -> None:
-    """Read a whole answer, with a length or in chunks."""
+    """Read a whole response, with a length or in chunks."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     assert head.startswith(b"http/1.1 200"), head
     if b"content-length: " in head:

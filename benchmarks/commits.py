@@ -166,7 +166,7 @@ def etcd(directory: Path) -> Iterator[list[int]]:
 async def measured(write: Write, clients: int, seconds: float, pids: list[int]) -> dict[str, float]:
     """Let each client write its own key, one write at a time, until the time is over.
 
-    `pids`: the members' processes, whose processor time is measured.
+    `pids`: the members' processes, whose CPU time is measured.
     """
     latencies: list[float] = []
     used = sum(map(processor_s, pids))
@@ -229,7 +229,7 @@ async def of_etcd(seconds: float, pids: list[int]) -> dict[str, dict[str, float]
 
 
 def processor_s(pid: int) -> float:
-    """Seconds of processor time that a process has used."""
+    """Seconds of CPU time that a process has used."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

@@ -1,9 +1,9 @@
 """The single-host engine beside dockerd 26: exec, containers, logs, copies, memory and restart.
 
 Containers are started one by one and eight at a time. Requests use API 1.44; a name that ends in `_old` is the same
-measurement at API 1.24, for which shoald converts its answers. Both engines run in lab hosts of the same kind, with the
-same image and client. They take turns within each measurement, so other work on the machine affects both alike. Times
-are medians; `ratio` is shoald's time divided by dockerd's.
+measurement at API 1.24, for which shoald converts its responses. Both engines run in lab hosts of the same kind, with
+the same image and client. They take turns within each measurement, so other work on the machine affects both alike.
+Times are medians; `ratio` is shoald's time divided by dockerd's.
 """
 
 import contextlib
@@ -236,7 +236,7 @@ def with_containers(labs: Labs) -> dict[str, Metrics]:
 
 
 def first_ping(lab: Lab) -> float:
-    """Seconds from the engine's start to its first answer."""
+    """Seconds from the engine's start to its first response."""
     lab.stop("m1")
     began = time.perf_counter()
     lab.start("m1")

@@ -2,8 +2,8 @@
 from the cache of another, and a build for two platforms.
 
 Both engines run in lab hosts of the same kind, each with its own registry, and take turns within each measurement.
-Times are medians, taken by the client; those with `cpu` are the engine's processor time, without the client's, which
-depends less on other work of the machine. `ratio` is shoald's time divided by dockerd's.
+Times are medians, taken by the client; those with `cpu` are the engine's CPU time, without the client's, which depends
+less on other work of the machine. `ratio` is shoald's time divided by dockerd's.
 """
 
 import contextlib
@@ -113,7 +113,7 @@ def _life(lab: Lab, layers: Sequence[Path], bare: list[float]) -> dict[str, floa
 
 
 def _clocked(lab: Lab, name: str, work: Callable[[], float]) -> dict[str, float]:
-    """The client's time for `work`, and the engine's processor time."""
+    """The client's time for `work`, and the engine's CPU time."""
     before = processor_s(lab.name, "m1")
     seconds = work()
     return {f"{name}_s": seconds, f"{name}_cpu_s": processor_s(lab.name, "m1") - before}

@@ -41,8 +41,8 @@ HEARTBEAT_NS = 5_000_000_000
 SHARED_MEMORY = Path("/dev/shm")
 READY_S, RUNNING_S = 600, 900
 UNDER_WAY = 2_000
-"""Highest number of tasks that may be starting when the next service is created. All nodes share two processors, and a
-node that starts thirty tasks at once has no time for heartbeats."""
+"""Highest number of tasks that may be starting when the next service is created. All nodes share two CPUs, and a node
+that starts thirty tasks at once has no time for heartbeats."""
 SECRET_TASKS, SECRET_BYTES, CHANGES = 5, 1_000, 20
 LISTS = 3
 LOOK_S = 0.5
@@ -102,8 +102,7 @@ async def _measured(
 
 
 async def _looked_at(swarm: Swarm, rest_s: float) -> dict[str, float]:
-    """Seconds until the live page has received the whole swarm, and the manager's processor use while the page is
-    open."""
+    """Seconds until the web UI has received the whole swarm, and the manager's CPU use while the page is open."""
     began = time.perf_counter()
     async with contextlib.aclosing(swarm.first.control().overview()) as messages:
         while not msgspec.json.decode(await anext(messages), type=OverviewMessage).whole:

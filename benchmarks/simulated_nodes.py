@@ -69,7 +69,7 @@ def agent(addr: str, identity: Identity, directory: Path) -> Agent:
 
 
 if __name__ == "__main__":
-    os.nice(10)  # other machines' processors would not be taken from the manager
+    os.nice(10)  # other machines' CPUs would not be taken from the manager
     logging.disable(logging.WARNING)
     with contextlib.suppress(KeyboardInterrupt):
         asyncio.run(serve(sys.argv[1], sys.argv[2], Path(sys.argv[3]), int(sys.argv[4])))

@@ -1,6 +1,6 @@
 """Snapshot and restore of a store full of small tasks, and what an object costs in memory. No Raft, no disk.
 
-Times are of the wall and of the processor: on a busy machine only the second is the store's own.
+Times are of the wall and of the CPU: on a busy machine only the second is the store's own.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def resident() -> int:
 
 
 def restored(data: bytes) -> tuple[int, float, float, int]:
-    """Restore a snapshot in a new process. Returns objects, wall seconds, processor seconds and bytes of memory."""
+    """Restore a snapshot in a new process. Returns objects, wall seconds, CPU seconds and bytes of memory."""
     before, wall, processor = resident(), time.perf_counter(), time.process_time()
     memory = Memory()
     memory.restore(1, data)

@@ -30,7 +30,7 @@ from ca.tokens import parse_token
 _BELOW_ROOT = frozenset({RENEW_UNIT, *(ROLE_PREFIX + role for role in ROLES)})
 INTERMEDIATES_MAX = 4
 VERIFIED_MAX = 10_000
-"""Certificates remembered as verified; more and the memory starts anew."""
+"""Certificates remembered as verified; more and the memory starts again."""
 
 
 class Authorities:

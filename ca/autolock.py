@@ -1,4 +1,4 @@
-"""The lock on a manager's secrets in a swarm with autolock: the node's key and the keys of the Raft log.
+"""Autolock: seals a manager's secrets, which are the node's key and the keys of the Raft log.
 
 These secrets are sealed with a key of their own, and this key with the users' unlock key (`SWMKEY-1-…`). So a new
 unlock key changes a single small file, and a crash at any moment leaves files for the same unlock key. Without a lock
@@ -31,11 +31,11 @@ WRONG_KEY = "swarm could not be unlocked: invalid key provided"
 class _File(msgspec.Struct, frozen=True, kw_only=True):
     format: int = 1
     key: bytes
-    """The vault's, sealed with the unlock key."""
+    """The sealer's, sealed with the unlock key."""
 
 
 class KeySealer:
-    """The vault of a certificates directory."""
+    """Seals the keys in a certificates directory."""
 
     def __init__(self, directory: Path) -> None:
         self._kept = MirroredFile.beside(directory, FILE)
@@ -49,7 +49,7 @@ class KeySealer:
 
     @property
     def locked(self) -> bool:
-        """Whether the vault has not been opened since the start."""
+        """Whether the keys have not been unlocked since the start."""
         return self._key is None and self.there
 
     @property
@@ -63,7 +63,7 @@ class KeySealer:
             try:
                 content = msgspec.json.decode(stored, type=_File)
             except msgspec.MsgspecError:
-                continue  # the second copy serves
+                continue  # the mirror copy serves
             if content.format != 1:
                 raise Internal(f"{self._kept.first}: format {content.format} is of a later release")
             self._key, self._unlock_key = _opened(content.key, _secret_of(unlock_key)), unlock_key
@@ -94,7 +94,7 @@ class KeySealer:
         return _sealed(content, self._key) if self._key is not None and not self._releasing else content
 
     def unseal(self, content: bytes) -> bytes:
-        """Stored content in its plain form. Raises Unauthorized while the vault is locked."""
+        """Stored content in its plain form. Raises Unauthorized while the keys are locked."""
         if not content.startswith(MARK):
             return content
         if self._key is None and not self.there:

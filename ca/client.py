@@ -98,7 +98,7 @@ async def _join(addr: str, token: Token, clock: Clock, availability: str) -> Ide
 
 
 async def renew(addr: str, identity: Identity, now_ns: int = 0) -> Identity:
-    """A new certificate for a new key, with the same node id and the role wished by the swarm.
+    """A new certificate for a new key, with the same node id and the role requested by the swarm.
 
     Args:
         now_ns: the time; for an expired certificate, the certificate for renewal is shown instead.
@@ -204,7 +204,7 @@ def _accepts(addr: str, leaf: KeyPair, root_pem: bytes) -> bool:
         try:
             return bool(connection.recv(1))
         except ssl.SSLError as error:
-            # An alert is an answer: the server did not take the certificate. A time-out is not.
+            # An alert is a response: the server did not take the certificate. A time-out is not.
             if isinstance(error, ssl.SSLEOFError):
                 raise _Broken(f"{addr} closed the connection") from error
             return False

@@ -1,6 +1,6 @@
 """Certificates signed by an external CA with CloudFlare's cfssl protocol (v1.24 section 3.8, `ExternalCA`).
 
-POST of `{"certificate_request", "subject", "hosts", "profile"?}` to the URL as configured; the answer is `{"success":
+POST of `{"certificate_request", "subject", "hosts", "profile"?}` to the URL as configured; the response is `{"success":
 true, "result": {"certificate"}}`. The CA must sign with the swarm's root. Its certificate is believed only with our
 root's signature, the node's key, and the names that decide on rights.
 """
@@ -45,7 +45,7 @@ async def sign(
 ) -> bytes:
     """A node's certificate, PEM, from the first CA with a correct answer.
 
-    Raises Unavailable naming the last CA and the fault in its answer.
+    Raises Unavailable naming the last CA and the fault in its response.
     """
     unit = ROLE_PREFIX + role
     request: dict[str, Any] = {

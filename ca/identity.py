@@ -1,6 +1,6 @@
 """This node's identity: certificate, key and root, and the directory with their files.
 
-`<data-root>/swarm/certificates/` holds `swarm-node.crt`, `swarm-node.key` and `swarm-root-ca.crt`, mode 0600. Second
+`<data-root>/swarm/certificates/` holds `swarm-node.crt`, `swarm-node.key` and `swarm-root-ca.crt`, mode 0600. Mirror
 copies are in `certificates.copy/`, and `load` chooses matching files from both. A crash during a replacement always
 leaves a certificate with its key (and the certificate for renewal in the same file): the new key is laid beside the old
 key, the certificate's rename is the commit, and `load` finishes an interrupted replacement.
@@ -145,7 +145,7 @@ class IdentityStore:
         self._root.write(roots_pem)
 
     def load(self) -> Identity | None:
-        """The newest complete identity; None without any. A lost or damaged file is restored from its second copy.
+        """The newest complete identity; None without any. A lost or damaged file is restored from its mirror copy.
 
         Raises ValueError for files that don't match, Unauthorized while the key is locked.
         """

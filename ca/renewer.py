@@ -57,7 +57,7 @@ class Renewer:
         self._due_ns = self._plan()
 
     def role_wanted(self, role: str) -> None:
-        """The swarm's wish for the node's role (`SessionMessage.role`)."""
+        """The node's desired role (`SessionMessage.role`)."""
         if role != self._wanted_role:
             self._wanted_role = role
             self._wake.set()

@@ -1,7 +1,7 @@
 """The CA's RPC service: the root certificate for everyone, certificates for joiners and for renewing nodes.
 
 Only the public key of a request counts. A joiner gets a new node id and the role of its join authority; a node gets its
-own id and the role from the store. Every issued certificate is registered (durably) before the answer. An external CA
+own id and the role from the store. Every issued certificate is registered (durably) before the response. An external CA
 signs if the swarm has one, and its certificates are checked; the manager's own key still makes the certificates for
 renewal, which only managers read.
 """
@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 class NodeRegistry(Protocol):
-    """The manager's store, in the eyes of the CA."""
+    """The manager's store, as seen by the CA."""
 
     def cluster(self) -> Cluster:
         """The cluster object. Raises Unavailable while the cluster is unknown."""

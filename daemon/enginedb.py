@@ -1,4 +1,4 @@
-"""`engine.db`, and the places of its records' second copies."""
+"""`engine.db`, and the places of its records' mirror copies."""
 
 from __future__ import annotations
 

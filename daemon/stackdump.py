@@ -1,4 +1,4 @@
-"""The present work of a daemon that seems to hang: every asyncio task with its chain of awaits, and every thread. On
+"""A stack dump of a daemon that seems to hang: every asyncio task with its chain of awaits, and every thread. On
 SIGUSR1."""
 
 from __future__ import annotations

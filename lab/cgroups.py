@@ -151,7 +151,7 @@ def remove(lab: str, host: str | None = None, *, timeout_s: float = 10.0) -> Non
 
 
 def processor_s(lab: str, host: str) -> float:
-    """The processor time of all that ever ran on a host, in seconds."""
+    """The CPU time of all that ever ran on a host, in seconds."""
     for directory in (hierarchy.mount / CGROUP / lab / host for hierarchy in hierarchies()):
         if (usage := directory / "cpuacct.usage").exists():
             return int(usage.read_text()) / 1e9

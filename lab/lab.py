@@ -200,7 +200,7 @@ class Lab:
     ) -> None:
         """Start the host and its engine, whichever is not running; returns when the engine answers.
 
-        This also starts a registry that was killed, without waiting for its answer. `program` replaces the engine's
+        This also starts a registry that was killed, without waiting for its response. `program` replaces the engine's
         program for this start only; `env` is added to its environment.
         """
         current = self.host(host)

@@ -92,8 +92,7 @@ def ruleset(cuts: Iterable[Cut], apart: Mapping[str, str] | None = None) -> str:
 
     Args:
         apart: address of each host, if the hosts are at several sites. No bridge then sees both ports of a pair, but
-            each
-            bridge sees one port and the other host's hardware address.
+            each bridge sees one port and the other host's MAC address.
     """
     rules = ""
     for cut in sorted(cuts):

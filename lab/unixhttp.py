@@ -29,7 +29,7 @@ class UnixConnection(http.client.HTTPConnection):
 
 @dataclass(frozen=True)
 class Answer:
-    """An HTTP answer, read whole."""
+    """An HTTP response, read whole."""
 
     status: int
     headers: dict[str, str]

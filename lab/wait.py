@@ -21,5 +21,5 @@ def until(look: Callable[[], T | None], *, timeout_s: float, what: str, interval
         now = time.monotonic()
         if now > deadline:
             raise LabError(f"waited {timeout_s:g} s in vain for {what}")
-        # A look that starts programs must not take the processor from what is waited for.
+        # A look that starts programs must not take the CPU from what is waited for.
         time.sleep(max(interval_s, now - asked))

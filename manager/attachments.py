@@ -1,8 +1,8 @@
-"""Places on the swarm's networks for users' own containers (`docker run --network`).
+"""Network attachments: addresses on the swarm's networks for standalone containers (`docker run --network`).
 
-A node asks for a place at the start of such a container, and gives the place back after its end. It asks the leader,
-whose word on addresses counts. Like the tasks of a service, the place becomes part of the knowledge of all nodes on the
-network.
+A node requests an attachment when such a container starts, and releases it after the container exits. It asks the
+leader, whose word on addresses counts. Like the tasks of a service, the place becomes part of the knowledge of all
+nodes on the network.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Attachments:
         self._node_id = node_id
 
     async def attach(self, request: AttachRequest, peer: Peer) -> AttachResponse:
-        """A place for a container of the calling node; its present place on this network, if there is any.
+        """An attachment for a container of the calling node; its existing attachment to this network, if there is one.
 
         Raises NotFound, Forbidden (not attachable), Conflict (address in use), InvalidArgument, Unavailable (no address
         is left), NotSupported (a manager of an older release).
@@ -58,7 +58,7 @@ class Attachments:
         return await self._store.update(Component.DISPATCHER, change)
 
     async def detach(self, request: DetachRequest, peer: Peer) -> DetachResponse:
-        """Take places back; missing places are fine."""
+        """Release attachments; missing ones are ignored."""
 
         def change(batch: Batch) -> None:
             for attachment in batch.view.attachments_on_node(peer.node_id):
@@ -79,7 +79,7 @@ def check_attachable(network: SwarmNetwork) -> None:
 
 
 def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str) -> Attachment:
-    """The container's new place. Pure but for the new id."""
+    """The container's new attachment. Pure but for the new id."""
     known = next(
         (
             attachment

@@ -2,7 +2,7 @@
 
 The label `shoal.follow` on a new secret or config requests this. Each of the services is updated under its own update
 rules. Once all have the new version in their spec, the secret or config is marked as done: a service that goes back to
-an older version later is not moved again. Runs on the leader; the store tells the rest of the work.
+an older version later is not moved again. Runs on the leader; the store shows what is left to do.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class ConfigRollout:
 
 
 def _step(batch: Batch) -> str:
-    """Move a service, or mark finished payloads. Returns the text of this step, "" if nothing is left."""
+    """Move a service, or mark finished secrets and configs. Returns the text of this step, "" if nothing is left."""
     for kind in TYPES:
         for dependency in batch.view.dependencies(kind):
             if FOLLOW not in dependency.spec.labels or dependency.followed:
@@ -65,7 +65,8 @@ def stem(name: str) -> str:
 
 
 def earlier(view: View, kind: Kind, dependency: Secret | Config) -> set[str]:
-    """The ids of a new version's predecessors: the payload named in its label, or all older versions of its name."""
+    """The ids of a new version's predecessors: the secret or config named in its label, or all older versions of its
+    name."""
     named = dependency.spec.labels[FOLLOW]
     return {
         other.id

@@ -1,4 +1,4 @@
-"""Delays an answer until the leader's loops have completed the new object.
+"""Delays a response until the leader's loops have completed the new object.
 
 The loops add addresses, ports and the state of an update. Each addition makes a new version of the object. A client
 that read the object too early would fail to change it: "update out of sequence". The delay has a limit, because a
@@ -37,12 +37,12 @@ def service_settled(view: View, service: Service) -> bool:
 
 
 def node_settled(view: View, node: Node) -> bool:
-    """Whether the node is ready and has its gate of the routing mesh."""
+    """Whether the node is ready and has its ingress endpoint."""
     return node.status.state is NodeState.READY and _has_ingress_endpoint(view, node)
 
 
 def _has_ingress_endpoint(view: View, node: Node) -> bool:
-    """Whether the node's gate is on the present ingress network, or removed if there is no such network."""
+    """Whether the node's ingress endpoint is on the present ingress network, or removed if there is no such network."""
     ingress_endpoints = [attachment.network_id for attachment in node.attachments]
     return ingress_endpoints == [_ingress(view)] or (view.without_mesh and not ingress_endpoints)
 

@@ -1,4 +1,4 @@
-"""A swarm's changes as events: each manager tells the listeners of its engine."""
+"""Swarm events: each manager emits the changes of the store to the subscribers of its engine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Emit = Callable[[str, str, str, Mapping[str, str]], None]
 
 
 async def emit_changes(store: Store, emit: Emit) -> None:
-    """Tell the changes from now on, until cancelled; also missed changes, found in a snapshot."""
+    """Emit the changes from now on, until cancelled; also missed changes, found in a snapshot."""
     async with store.watch(KINDS) as watch:
         known = _objects(store.view())
         while True:
@@ -59,7 +59,8 @@ async def emit_leader_changes(leaderships: AsyncIterator[LeadershipChange], stor
 
 
 async def emit_reachability(silences: AsyncIterator[Silent], store: Store, emit: Emit) -> None:
-    """Managers gone and back: the leader's connections to them tell, and the store knows nothing of these."""
+    """Emit events when managers become unreachable or return: only the leader's connections show this, not the
+    store."""
     before: Silent | None = None
     async for now in silences:
         if before is not None:
@@ -94,7 +95,7 @@ def missed(known: Mapping[tuple[str, str], Any], now: Mapping[tuple[str, str], A
 
 
 def is_news(change: Change) -> bool:
-    """Whether a change is told. An exception: a service without ports and addresses gets its empty endpoint."""
+    """Whether a change emits an event. An exception: a service without ports and addresses gets its empty endpoint."""
     old, new = change.old, change.new
     if not isinstance(old, Service) or not isinstance(new, Service) or old.endpoint is not None or new.endpoint is None:
         return True

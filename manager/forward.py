@@ -67,7 +67,7 @@ class LeaderLink:
         channels: Callable[[str], grpc.aio.Channel],
         heard: Callable[[ops.MoveMember], None] = lambda operation: None,
     ) -> None:
-        """`heard` gets moves told by the moved member itself, while nobody here can write them down."""
+        """`heard` gets moves reported by the moved member itself, while nobody here can write them down."""
         self._raft = raft
         self._channels = channels
         self._heard = heard
@@ -178,5 +178,5 @@ def _request(operation: ops.Operation) -> ForwardRequest:
 
 
 def _nothing_done(error: errors.Unavailable) -> bool:
-    """Whether the error tells that the asked manager did not lead, or was about to stop, and so did nothing."""
+    """Whether the error means that the asked manager did not lead, or was about to stop, and so did nothing."""
     return error.message.startswith(_NOTHING_DONE)

@@ -27,7 +27,7 @@ class Leadership:
         """
         Args:
             prepare: a new leader's work before its loops.
-            loops: makes the loops anew for each term; their state must not outlive the term.
+            loops: makes the loops again for each term; their state must not outlive the term.
         """
         self._raft = raft
         self._prepare = prepare

@@ -1,6 +1,6 @@
 """Logs of services and tasks on any manager: from the leader, and after its loss from the next leader.
 
-The last sent place of each task is known, so the next leader goes on from there.
+The last sent cursor of each task is known, so the next leader goes on from there.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class ServiceLogs:
         channels: Callable[[str], grpc.aio.Channel],
         here: Callable[[LogsWanted], Messages],
     ) -> None:
-        """`here`: this manager's own answers as leader."""
+        """`here`: this manager's own responses as leader."""
         self._store = store
         self._raft = raft
         self._channels = channels

@@ -433,7 +433,7 @@ class Manager:
                 await watch.next()
 
     async def _report_address(self, parts: _Parts) -> None:
-        """Whenever the log has another address for this member: tell the leader our address.
+        """Whenever the log has another address for this member: report our address to the leader.
 
         Nobody reaches a moved member: it may know neither the leader nor the commit index. So it asks all members known
         to Raft, and compares with Raft's membership as well as with the store.
@@ -462,7 +462,7 @@ class Manager:
     # --- joining and leaving ------------------------------------------------------------------------------------
 
     async def _ask_to_join(self) -> int:
-        """Ask the known managers for membership; the answer is this member's Raft id.
+        """Ask the known managers for membership; the response is this member's Raft id.
 
         Unreachable managers, and managers without a leader, are asked again for a while. After a lost answer, the next
         question takes the lost Raft id back.

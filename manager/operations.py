@@ -1,6 +1,6 @@
 """The leader's operations, as values: they run in place or travel to the leader, with the same meaning.
 
-`OPERATIONS` is the table of forwardable operations, with the type of each answer: the trust boundary of
+`OPERATIONS` is the table of forwardable operations, with the type of each response: the trust boundary of
 `/shoal.Control/Call`.
 """
 
@@ -139,8 +139,8 @@ class MemberState(Record, frozen=True, kw_only=True):
 
 
 class GetUsage(Operation, frozen=True, kw_only=True):
-    """The use of the nodes' hosts, from their reports to the leader. Leaders of an older release don't know this
-    operation."""
+    """The resource usage of the nodes' hosts, from their reports to the leader. Leaders of an older release don't know
+    this operation."""
 
 
 Members = dict[str, MemberState]

@@ -1,5 +1,5 @@
 """Work on a manager's state while no manager runs: finding an unusable log and laying it aside, and beginning a swarm
-anew with a single manager.
+again with a single manager.
 
 The leader puts the other managers' records right (`Membership._settle_former`): they become workers.
 """

@@ -1,6 +1,6 @@
-"""Room for others. A loop that plans over thousands of tasks keeps the event loop from everything else. So it rests
-afterwards, longer than it worked: heartbeats, requests and Raft go first, and changes in the meantime are planned
-together."""
+"""Yields the CPU to other work. A loop that plans over thousands of tasks keeps the event loop from everything else. So
+it rests afterwards, longer than it worked: heartbeats, requests and Raft go first, and changes in the meantime are
+planned together."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final
 
 REST: Final = 3
-"""Times as long as the work: each loop takes a quarter of a processor at most."""
+"""Times as long as the work: each loop takes a quarter of a CPU at most."""
 SHORT_S: Final = 0.005
 """Shorter work needs no rest."""
 

@@ -1,7 +1,7 @@
-"""A manager's side of visits to containers on other nodes: it has the node called to it, and passes bytes on.
+"""The manager's side of tunnels to containers on other nodes: it asks the node to connect, and forwards bytes.
 
-The leader only carries the order (`dispatcher/tunnelrequests.py`): the bytes travel between the node and the client's manager,
-so a busy terminal costs the leader nothing.
+The leader only carries the order (`dispatcher/tunnelrequests.py`): the bytes travel between the node and the client's
+manager, so a busy terminal costs the leader nothing.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Tunnel:
         self._closed.set()
 
     async def give(self, data: bytes) -> None:
-        """Bytes from the node. Returns once there is room for more."""
+        """Bytes from the node. Returns once the buffer can take more."""
         if not self._closed.is_set():
             await self._until_closed(self._given.put(data))
 
@@ -82,7 +82,7 @@ async def _awaited(work: Awaitable[Any]) -> Any:
 
 
 class Tunnels:
-    """All visits of a manager."""
+    """All tunnels of a manager."""
 
     def __init__(self, addr: str, execute: Callable[[ops.Operation], Awaitable[Any]]) -> None:
         """`addr`: this manager's address for nodes; `execute`: runs an operation on the leader."""

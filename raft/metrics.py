@@ -1,4 +1,4 @@
-"""Figures of a member's work."""
+"""Metrics of a member's work."""
 
 from __future__ import annotations
 

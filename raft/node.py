@@ -357,7 +357,7 @@ class RaftNode:
             self._pump()
 
     def _fail_proposals(self, *, everything: bool) -> None:
-        """Leadership is gone: tell the proposers, except for those with a committed entry about to be applied."""
+        """Leadership is gone: notify the proposers, except for those with a committed entry about to be applied."""
         core = self._core
         for index, (term, waiter, _) in list(self._proposals.items()):
             if everything or index > core.log.commit or core.log.term(index) != term:

@@ -1,6 +1,6 @@
 """The index to wait for before a read is up to date: questions to the leader (ReadIndex, thesis §6.4).
 
-An answer is good for all callers from before its question, however late the answer arrives. Meanwhile the leader is
+A response is good for all callers from before its question, however late the response arrives. Meanwhile the leader is
 asked again from time to time, for later callers, and because questions get lost.
 """
 
@@ -35,7 +35,7 @@ class ReadPoints:
         self._came = 0
         self._asked: dict[int, int] = {}
         """Unanswered questions: context -> number of the last caller before the question."""
-        # Random start: an answer for a former life of this member matches nothing.
+        # Random start: a response for a former life of this member matches nothing.
         self._contexts = itertools.count(rng.getrandbits(62))
         self._wanted = asyncio.Event()
         self._answered = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Beginning anew with the log of a single member, after the majority is lost for good.
+"""Beginning again with the log of a single member, after the majority is lost for good.
 
 This breaks Raft's promise on purpose, and only a human may ask for it: entries held only by other members are gone.
 Everything on this member's disk is kept, the uncommitted end too: the member's commit mark lags, so apparently
@@ -16,7 +16,7 @@ from raft.storage.interfaces import Storage
 def force_new_cluster(storage: Storage, addr: str) -> None:
     """Make the owner of this log the only voter, listening at `addr`. Durable on return.
 
-    All other members count as removed, and a returning member without a quorum is told so (raft/core/removal.py). The
+    All other members count as removed, and a returning member without a quorum is notified (raft/core/removal.py). The
     storage must not be in use. Raises StorageCorrupt for a broken log and for a log without owner.
     """
     raft_id = storage.raft_id()

@@ -64,7 +64,7 @@ def leadership_of(core: Raft, applied: int) -> LeadershipChange:
 
 
 def status_of(core: Raft, applied: int, is_leader: bool) -> Status:
-    """A picture of this moment."""
+    """A snapshot of this moment."""
     leading = core.leading
     active = leading.active() if leading is not None else {core.leader, core.id}
     matches = {peer: progress.match for peer, progress in leading.progress.items()} if leading else {}

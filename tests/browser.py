@@ -231,7 +231,7 @@ class Tab:
 
 
 async def compute(tab: Tab) -> None:
-    """On a page of the live page that offers a terminal: in that."""
+    """On a page of the web UI that offers a terminal: in that."""
     await tab.click("button", "Open a terminal")
     await tab.until("document.querySelector('.screen')?.innerText.includes('#')")
     await tab.type("echo $((6 * 7)) is it")

@@ -49,7 +49,7 @@ class Handler(BaseHTTPRequestHandler):
         if method == "LogDriver.StartLogging":
             if "refuse" in body["Info"]["Config"]:
                 return {"Err": "refuse is no option of mine"}
-            # As many plugins do: the answer waits until the pipe has a writer.
+            # As many plugins do: the response waits until the pipe has a writer.
             pipe = (self.pipes / Path(body["File"]).name).open("rb")
             threading.Thread(target=self._read, args=(pipe, name), daemon=True).start()
         return {"Err": ""}

@@ -57,7 +57,7 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
 async def call_stream(
     channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req, *, timeout: float | None = None
 ) -> AsyncGenerator[Resp, None]:
-    """A request with a stream of answers. Closing the generator (contextlib.aclosing) cancels the call."""
+    """A request with a stream of responses. Closing the generator (contextlib.aclosing) cancels the call."""
     invoke = channel.unary_stream(method.path)(method.encode(request), timeout=timeout)
     try:
         async for data in invoke:
@@ -120,7 +120,7 @@ class Exchanges(Generic[Req, Resp]):
         exchange = self._take()
         try:
             response = await exchange.call(request, timeout=timeout)
-        except BaseException:  # cancelled too: the answer would be the next call's
+        except BaseException:  # cancelled too: the response would be the next call's
             exchange.close()
             raise
         if self._closed or len(self._free) >= FREE_MAX:

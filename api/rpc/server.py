@@ -138,7 +138,7 @@ def new_server() -> grpc.aio.Server:
 
 def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, verify: Verify) -> grpc.RpcMethodHandler:
     def begin(data: Any, caller: _Shown) -> Any:
-        """The caller's identity is believed only after `verify`, and anew for each request of a stream."""
+        """The caller's identity is believed only after `verify`, and again for each request of a stream."""
         verify(caller.certificate, caller.chain_pem)
         if caller.peer.role not in roles:
             raise errors.Forbidden(f"{method.path} is not open to {caller.peer.role or 'this certificate'}")
@@ -189,7 +189,7 @@ async def _decoded(method: Method[Any, Any], data: AsyncIterator[bytes]) -> Asyn
 
 async def _abort(context: grpc.aio.ServicerContext, method: Method[Any, Any], error: Exception) -> None:
     if isinstance(error, grpc.aio.BaseError):
-        raise error  # the answer was given already, or the server has stopped, and there is nobody to tell
+        raise error  # the response was given already, or the server has stopped, and there is nobody to notify
     if isinstance(error, msgspec.ValidationError | msgspec.DecodeError):
         error = errors.InvalidArgument(f"{method.path}: {error}")
     if not isinstance(error, errors.ShoalError):

@@ -34,8 +34,8 @@ LINE_BYTES_MAX = 64 * 1024
 """Request line and a single header; `filters` can be long."""
 
 LINGER_S = 1.0
-"""The rest of an unwanted body is read for this time after the answer. After an immediate close, a client still sending
-would not see the answer."""
+"""The rest of an unwanted body is read for this time after the response. After an immediate close, a client still
+sending would not see the response."""
 
 Observe = Callable[[str, str, float], None]
 """Method, the route's path with its variables, seconds."""

@@ -1,4 +1,4 @@
-"""Authorization of requests and of their answers, by plugins.
+"""Authorization of requests and of their responses, by plugins.
 
 The questions are those of Docker's authorization plugins. They contain JSON bodies, but no streams.
 """
@@ -42,7 +42,7 @@ class AuthzRequest(Api):
     request_method: str = ""
     request_uri: str = ""
     request_body: str = ""
-    """In base64, as the answer's."""
+    """In base64, as the response's."""
     request_headers: dict[str, str] = {}
     response_status_code: int = 0
     response_body: str = ""
@@ -78,7 +78,7 @@ async def authorized(authz: AuthzMiddleware, route: Route, request: web.Request)
 async def authorize_response(
     authz: AuthzMiddleware, question: AuthzRequest, route: Route, response: web.StreamResponse
 ) -> None:
-    """Ask afterwards, unless the answer is on its way already: a stream can't be called back."""
+    """Ask afterwards, unless the response is on its way already: a stream can't be called back."""
     if response.prepared or not isinstance(response, web.Response):
         return
     shown = response.content_type == JSON and route.path != LOGIN

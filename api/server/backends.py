@@ -76,7 +76,7 @@ class ControlBackend(Protocol):
         ...
 
     def next_run(self, service: Service) -> int | None:
-        """The time of the next run by the clock, ns; None without a timetable."""
+        """The time of the next run by the clock, ns; None without a cron schedule."""
         ...
 
     def waiting(self, service: Service) -> list[Waiting]:

@@ -42,7 +42,7 @@ class Connection(RequestHandler):
     def between_requests(self) -> bool:
         """Whether the last request has come whole, answered or not: the next byte then begins another request.
 
-        Only the bytes fed to the parser tell this. aiohttp's own signs of idleness come some turns of the event loop
+        Only the bytes fed to the parser show this. aiohttp's own signs of idleness come some turns of the event loop
         later: a body arriving in between would be taken for a head, and an early hijack would be missed.
         """
         return self._last is None or self._last[1].is_eof()

@@ -15,7 +15,7 @@ from api.server.connection import Connection
 READ_BUFFER_BYTES = 256 * 1024
 """Beyond this much unread input the client is held back."""
 HEAD_S = 2.0
-"""The longest wait for a client to read the head of the answer."""
+"""The longest wait for a client to read the head of the response."""
 _LOOK_S = 0.001
 
 
@@ -115,8 +115,8 @@ class RawStream:
         self._transport.write(data)
 
     async def _until_head_is_read(self) -> None:
-        """docker-py loses output that it reads together with the head of the answer: its HTTP client keeps these bytes,
-        and docker-py goes on at the socket."""
+        """docker-py loses output that it reads together with the head of the response: its HTTP client keeps these
+        bytes, and docker-py goes on at the socket."""
         clock = asyncio.get_running_loop().time
         end = clock() + HEAD_S
         while self._unread() and clock() < end and not self._lost.is_set():

@@ -125,7 +125,7 @@ def reply(request: web.Request, value: Any, status: int = 200) -> web.Response:
 
 
 def empty(status: int = 204) -> web.Response:
-    """An answer without a body."""
+    """A response without a body."""
     return web.Response(status=status)
 
 
@@ -214,7 +214,7 @@ RAW_STREAM, MULTIPLEXED = "application/vnd.docker.raw-stream", "application/vnd.
 
 
 def stream_type(request: web.Request, *, framed: bool) -> str:
-    """The media type of a stream of output: for clients from 1.42 on, it tells whether there are frames."""
+    """The media type of a stream of output: for clients from 1.42 on, it shows whether there are frames."""
     return MULTIPLEXED if framed and version_of(request) >= (1, 42) else RAW_STREAM
 
 

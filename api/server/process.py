@@ -1,4 +1,4 @@
-"""Serves an `App` in a process without rights (`base/unprivileged.py`)."""
+"""Serves an `App` in an unprivileged process (`base/unprivileged.py`)."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from api.types.since import Version
 VERSION: web.RequestKey[Version | None] = web.RequestKey("version", tuple)
 """The API version in the path; None for a path without a version."""
 HEADERS: web.RequestKey[dict[str, str]] = web.RequestKey("headers", dict)
-"""Headers of every answer."""
+"""Headers of every response."""
 BODY: web.RequestKey[bytes] = web.RequestKey("body", bytes)
 """The body, if read already."""
 STREAMING: web.RequestKey[web.StreamResponse] = web.RequestKey("streaming", web.StreamResponse)

@@ -64,7 +64,7 @@ async def send_all(
         async for piece in pieces:
             await response.write(piece)
     except ConnectionResetError:
-        pass  # nobody is there to be told
+        pass  # nobody is left to receive it
     finally:
         if isinstance(pieces, AsyncGenerator):
             await pieces.aclose()

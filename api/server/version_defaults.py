@@ -114,7 +114,7 @@ def _enabled(field: bool | None, options: Mapping[str, str], name: str, *, defau
 
 
 def endpoint(settings: EndpointSettings | None, version: Version) -> EndpointSettings:
-    """A client's wishes for one network. Before 1.44, clients could not wish for a hardware address."""
+    """A client's requested settings for one network. Before 1.44, clients could not request a MAC address."""
     endpoint_settings = settings or EndpointSettings()
     return endpoint_settings if version >= (1, 44) else msgspec.structs.replace(endpoint_settings, mac_address="")
 
@@ -126,7 +126,7 @@ def _one_network(body: CreateBody, version: Version) -> None:
 
 
 def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
-    """The container's hardware address goes to the settings of the main network, and may stand there already."""
+    """The container's MAC address goes to the settings of the main network, and may stand there already."""
     main = host.network_mode
     endpoints = dict(body.networking_config.endpoints_config or {})
     endpoint = endpoints.get(main) or EndpointSettings()
@@ -147,7 +147,7 @@ def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
 
 
 def _is_shared(mode: str) -> bool:
-    """Whether the container has no link for a hardware address."""
+    """Whether the container has no link for a MAC address."""
     return mode in ("none", "host") or mode.startswith("container:")
 
 

@@ -26,7 +26,7 @@ class Api(msgspec.Struct, kw_only=True, rename=docker_name):
 
 
 class Spec(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True, gc=False):
-    """A user's wish. Frozen; empty parts are left out of the JSON, as with Docker's `omitempty`."""
+    """A user's desired state. Frozen; empty parts are left out of the JSON, as with Docker's `omitempty`."""
 
 
 class Record(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True, gc=False):
@@ -40,6 +40,6 @@ class Record(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True, gc=F
 
 @cache
 def fields_of(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
-    """The fields of a class. msgspec reads its annotations anew for each question, which takes far longer than to write
-    the object."""
+    """The fields of a class. msgspec reads its annotations again for each question, which takes far longer than to
+    write the object."""
     return msgspec.structs.fields(kind)

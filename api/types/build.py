@@ -41,7 +41,7 @@ class BuildRequest(msgspec.Struct, frozen=True):
     """The path of the Dockerfile in its directory; "" is `Dockerfile`."""
     locations: Mapping[str, str] = msgspec.field(name="places", default_factory=dict)
     """Where the client's directories come from, by the builder's names: the client's own name of a directory, or an
-    address. In a classic build the context alone has a place, unless the body of the request is the context."""
+    address. In a classic build the context alone has a location, unless the body of the request is the context."""
     contexts: Mapping[str, str] = msgspec.field(default_factory=dict)
     """Names in `FROM` and `--from` that win over stages and images. A name stands for an image, by reference, by id or
     in a directory of the client's (`LAYOUT`), or with "" for the client's directory of the same name. `NAME::PLATFORM`
@@ -61,7 +61,7 @@ class BuildRequest(msgspec.Struct, frozen=True):
     # --- what is there already ---
     no_cache: bool = False
     no_cache_stages: Sequence[str] = ()
-    """Stages to build anew, by name in lower case."""
+    """Stages to build again, by name in lower case."""
     cache_from: Sequence[str] = ()
     """Images whose steps count as made before. With such images the classic builder uses no other steps."""
     client_caches: Mapping[str, str] = msgspec.field(default_factory=dict)

@@ -135,7 +135,7 @@ class Resources(Api, kw_only=True):
     io_maximum_iops: int = msgspec.field(name="IOMaximumIOps", default=0)
     io_maximum_bandwidth: int = msgspec.field(name="IOMaximumBandwidth", default=0)
     nano_cpus: Annotated[int, since("1.25")] = msgspec.field(name="NanoCpus", default=0)
-    """Processor time in billionths of a CPU; instead of period and quota."""
+    """CPU time in billionths of a CPU; instead of period and quota."""
     cpu_realtime_period: Annotated[int, since("1.25")] = 0
     cpu_realtime_runtime: Annotated[int, since("1.25")] = 0
     """Microseconds in each real-time period."""

@@ -1,8 +1,8 @@
 """A node's knowledge about swarm networks: plain values, derived from the store by the managers, carried in
 assignments, and put into the kernel by the engine.
 
-An overlay travels as an `Overlay` and an `OverlayService` for each of its services. Hardware addresses are left out:
-they follow from the addresses (`api.wire.ipam.mac_of`).
+An overlay travels as an `Overlay` and an `OverlayService` for each of its services. MAC addresses are left out: they
+follow from the addresses (`api.wire.ipam.mac_of`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class OverlayPool(Record, frozen=True, kw_only=True):
 
 
 class IngressEndpoint(Record, frozen=True, kw_only=True):
-    """Another node's gate of the routing mesh: its address on the ingress network, and the node's underlay address."""
+    """Another node's ingress endpoint: its address on the ingress network, and the node's underlay address."""
 
     address: str
     node: str
@@ -40,7 +40,7 @@ class OverlayKey(Record, frozen=True, kw_only=True):
 
 
 class Overlay(Record, frozen=True, kw_only=True):
-    """A network in the eyes of a node."""
+    """A network as seen by a node."""
 
     id: str
     name: str
@@ -81,7 +81,7 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     node: str
     """Underlay address of the task's node."""
     serving: bool = False
-    """Running, as wished: the task gets new connections, and its names resolve."""
+    """Running, as requested: the task gets new connections, and its names resolve."""
     container_id: str = ""
     address6: str = ""
     """Empty on a network without IPv6."""

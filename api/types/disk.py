@@ -1,4 +1,4 @@
-"""GET /system/df (since API 1.25): the use of the disk."""
+"""GET /system/df (since API 1.25): disk usage."""
 
 from __future__ import annotations
 

@@ -35,12 +35,12 @@ class SessionMessage(Record, frozen=True, kw_only=True):
     session_id: str
     managers: list[ManagerPeer] = []
     role: str = "worker"
-    """The node's wished role: after a change the node renews its certificate."""
+    """The node's requested role: after a change the node renews its certificate."""
     root_ca_pem: bytes = b""
     """The trusted roots: the node takes over a change."""
     heartbeat_period_ns: int = 0
     logs: list[LogsOrder] = []
-    """The present orders for logs of the node's tasks."""
+    """The current requests for logs of the node's tasks."""
     tunnels: list[TunnelRequest] = msgspec.field(name="visits", default_factory=list)
     """Managers to be called by the node."""
 
@@ -54,7 +54,7 @@ class AttachRequest(Record, frozen=True, kw_only=True):
     name: str
     aliases: list[str] = []
     address: str = ""
-    """Wished; empty for any."""
+    """Requested; empty for any."""
 
 
 class AttachResponse(Record, frozen=True, kw_only=True):
@@ -67,7 +67,7 @@ class AttachResponse(Record, frozen=True, kw_only=True):
 
 
 class DetachRequest(Record, frozen=True, kw_only=True):
-    """These guests (`objects.Attachment`) have left."""
+    """These attachments (`objects.Attachment`) were removed."""
 
     ids: list[str]
 
@@ -83,9 +83,9 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     now_ns: int = 0
     """The node's clock; 0 from nodes of an older release."""
     use: NodeUsage | None = None
-    """The use of the node's host; None from nodes of an older release, and before the first figures."""
+    """The resource usage of the node's host; None from nodes of an older release, and before the first metrics."""
     tasks: dict[str, TaskUsage] = {}
-    """The use of tasks, for the services that the last answer named."""
+    """The resource usage of tasks, for the services that the last response named."""
 
 
 class HeartbeatResponse(Record, frozen=True, kw_only=True):
@@ -93,7 +93,7 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     now_ns: int = 0
     """The manager's clock; 0 from managers of an older release."""
     measure: list[str] = []
-    """Services whose tasks' use the next heartbeats shall tell."""
+    """Services whose task usage the next heartbeats must report."""
 
 
 class TaskStatusUpdate(Record, frozen=True, kw_only=True):

@@ -22,7 +22,7 @@ class EndpointIPAMConfig(Api, omit_defaults=True):
 
 
 class EndpointSettings(Api):
-    """Both the wish (IPAMConfig, Links, Aliases, MacAddress) and the result."""
+    """Both the request (IPAMConfig, Links, Aliases, MacAddress) and the result."""
 
     ipam_config: EndpointIPAMConfig | None = None
     links: list[str] | None = None

@@ -34,10 +34,10 @@ class EventMessage(Api, kw_only=True):
     time_ns: int = msgspec.field(name="timeNano")
 
     def is_known_to(self, version: Version) -> bool:
-        """Older clients are not told of images made by builds and commits.
+        """Older clients get no events for images made by builds and commits.
 
-        Only clients of API 1.24 are told of the end of a container that could not start: their `docker run --rm` waits
-        for this event, and that of later clients for the answer to a request.
+        Only clients of API 1.24 get an event for the end of a container that could not start: their `docker run --rm`
+        waits for this event, and that of later clients for the response to a request.
         """
         if (self.type, self.action) == ("container", "die") and _DURATION not in self.actor.attributes:
             return version < (1, 25)

@@ -88,7 +88,7 @@ class ImageHistoryItem(Api, kw_only=True):
 
 
 class ImageRemoved(Api, kw_only=True):
-    """An item of the answer of "Remove an image": exactly one of the two fields is set."""
+    """An item of the response of "Remove an image": exactly one of the two fields is set."""
 
     untagged: str | msgspec.UnsetType = msgspec.UNSET
     deleted: str | msgspec.UnsetType = msgspec.UNSET

@@ -4,8 +4,8 @@ Clients send null for every unset field. docker-py says `global` in place of the
 noticed: Go's JSON takes either. Keys of maps (labels, options) are data and stay unchanged. A key in the right case
 wins over the same key in another case.
 
-The caller is told of unknown keys. Docker's own engine would act upon some of them: a struct lists these in `unserved`,
-each with the values that change nothing, and a client with another value must hear of the difference.
+Unknown keys are reported to the caller. Docker's own engine would act upon some of them: a struct lists these in
+`unserved`, each with the values that change nothing, and a client with another value must hear of the difference.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ from api.types.base import Levels, fields_of
 LEVEL = 2
 """The level of this release. Releases without a reported level have level 0."""
 JOBS_LEVEL = 1
-"""The first level with jobs: a task's spec does not tell that the task is a job's."""
+"""The first level with jobs: a task's spec does not show that the task is a job's."""
 IPV6_LEVEL = 1
-"""The first level with IPv6 addresses of tasks' containers: a task's spec does not tell of them."""
+"""The first level with IPv6 addresses of tasks' containers: a task's spec does not show them."""
 LISTEN_ADDRESSES_LEVEL = 2
 """The first level whose nodes publish ports of mode host on the addresses that a task's labels name."""
 NODE_NETWORKS_LEVEL = 2

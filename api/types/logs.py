@@ -10,7 +10,7 @@ import msgspec
 from api.types.base import Record
 
 SEEN_MAX = 10_000
-"""Number of remembered places; the tasks with the latest lines stay."""
+"""Number of remembered cursors; the tasks with the latest lines stay."""
 
 
 class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -22,8 +22,8 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class LogCursor(Record, frozen=True, kw_only=True):
-    """A reader's place in a task's log. Lines written together have the same time, so a place is the time of the last
-    sent line and the number of sent lines with this time."""
+    """A reader's position in a task's log. Lines written together have the same time, so a cursor is the time of the
+    last sent line and the number of sent lines with this time."""
 
     time_ns: int
     lines: int = 0
@@ -44,7 +44,7 @@ class LogsWanted(Record, frozen=True, kw_only=True):
     begun_ns: int = 0
     """The time of the client's request. A follower gets all lines of tasks made later."""
     seen: dict[str, LogCursor] = {}
-    """By task: the client has everything up to this place, and is to get all the rest."""
+    """By task: the client has everything up to this cursor, and is to get all the rest."""
 
 
 class LogsOrder(Record, frozen=True, kw_only=True):
@@ -71,7 +71,7 @@ class LogPiece(Record, frozen=True, kw_only=True):
 
 class LogsPublish(Record, frozen=True, kw_only=True):
     """The next pieces of an order, from a node; answered after they were taken. The first message has no pieces, and
-    tells that the node is about to read."""
+    signals that the node is about to read."""
 
     session_id: str
     order_id: str

@@ -14,7 +14,7 @@ OPTION_MTU = "com.docker.network.driver.mtu"
 OPTION_IPV4, OPTION_IPV6 = "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"
 """As `EnableIPv4` and `EnableIPv6`, which win over them."""
 OPTION_INTERFACE, OPTION_SYSCTLS = "com.docker.network.endpoint.ifname", "com.docker.network.endpoint.sysctls"
-"""Of a container's place on a network."""
+"""Of a container's endpoint on a network."""
 OPTION_VXLAN_IDS = "com.docker.network.driver.overlay.vxlanid_list"
 
 

@@ -63,7 +63,7 @@ class EngineDescription(Record, frozen=True, kw_only=True):
 
 class SendingKey(Record, frozen=True, kw_only=True):
     """A node's own secret: its keys for sending on encrypted networks follow from it (api/wire/esp.py). Never logged,
-    and in no answer of the API."""
+    and in no response of the API."""
 
     spi: int
     secret: bytes
@@ -159,10 +159,10 @@ class Node(Record, frozen=True, kw_only=True):
     status: NodeStatus = NodeStatus()
     manager_status: ManagerStatus | None = None
     role: str = "worker"
-    """The node's present role (its certificate); `spec.role` is the wished role."""
+    """The node's present role (its certificate); `spec.role` is the requested role."""
     certificate: Certificate = Certificate()
     attachments: list[NetworkAttachment] = []
-    """The node's own place on networks: its gate of the routing mesh on the ingress network."""
+    """The node's own attachments: its endpoint of the routing mesh on the ingress network."""
     clone_addr: str = ""
     """The address of a second host that presents this node's identity and is refused."""
 
@@ -192,12 +192,12 @@ class JobStatus(Record, frozen=True, kw_only=True):
     """The status of a job."""
 
     iteration: int = 0
-    """Each update of the service does the whole job anew."""
+    """Each update of the service does the whole job again."""
     started_at: int = 0
 
 
 class ScalingStep(Record, frozen=True, kw_only=True):
-    """A change of a service's number of tasks by their use (`manager.autoscaler.decide`)."""
+    """A change of a service's replica count by the autoscaler (`manager.autoscaler.decide`)."""
 
     at: int
     before: int

@@ -68,7 +68,8 @@ class TaskSummary(msgspec.Struct, array_like=True):
 
 
 class UsageSummary(msgspec.Struct, array_like=True):
-    """The use of a node's host, as `api.types.usage.NodeUsage`; a list, because all of them change all the time."""
+    """The resource usage of a node's host, as `api.types.usage.NodeUsage`; a list, because all of them change all the
+    time."""
 
     node_id: str
     cpu: int
@@ -108,7 +109,7 @@ class OverviewMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_def
     tasks: list[TaskSummary] = []
     """Tasks that run or shall run."""
     ended: list[TaskSummary] = []
-    """Tasks that neither run nor shall run, from now on; each is told once."""
+    """Tasks that neither run nor shall run, from now on; each is sent once."""
     gone: list[str] = []
     """Ids of removed nodes and services."""
     usages: list[UsageSummary] = msgspec.field(name="Uses", default_factory=list)

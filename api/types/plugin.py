@@ -1,4 +1,4 @@
-"""Plugins in the eyes of clients. From 1.25 on `Config` is the plugin's own description, and `Settings` its present
+"""Plugins as seen by clients. From 1.25 on `Config` is the plugin's own description, and `Settings` its present
 settings; in 1.24 (section 3.6) these were `Manifest` and `Config`."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Secrets and configs: files kept by a swarm for its services' containers. Both are payloads.
+"""Secrets and configs: files kept by a swarm for its services' containers. Both are secrets and configs.
 
 Their data appears in no log and no error: the representation leaves the data out.
 """
@@ -39,7 +39,7 @@ class Dependency(Record, frozen=True, kw_only=True):
     meta: Meta = Meta()
     spec: DependencySpec = DependencySpec()
     followed: bool = False
-    """The payload has taken the place of its older versions (`manager.configrollout`)."""
+    """This secret or config has replaced its older versions (`manager.configrollout`)."""
 
 
 class Secret(Dependency, frozen=True, kw_only=True):

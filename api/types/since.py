@@ -1,6 +1,6 @@
 """The API versions of a field: the field names them itself, as `name: Annotated[str, since("1.31")] = ""`.
 
-An answer has the fields of the client's version (`api.wire.versions`). So has a request, except for fields read from
+A response has the fields of the client's version (`api.wire.versions`). So has a request, except for fields read from
 every client by Docker's engine (`for_all`).
 """
 
@@ -23,7 +23,7 @@ class VersionRange(NamedTuple):
     for_all: bool = True
     """Read from requests of any version."""
     terse: Version = (99, 0)
-    """From here on an answer leaves out the empty field."""
+    """From here on a response leaves out the empty field."""
 
     def has(self, version: Version) -> bool:
         return self.since <= version < self.until
@@ -59,6 +59,6 @@ def parse(text: str) -> Version:
 
 
 HIDDEN = since("99.0", gated=True)
-"""A field for the API's handlers: in no request and no answer."""
+"""A field for the API's handlers: in no request and no response."""
 TERSE = since("1.24", terse="1.25")
-"""A field always present in answers of API 1.24."""
+"""A field always present in responses of API 1.24."""

@@ -1,6 +1,6 @@
-"""Swarm specs: the user's wishes, in the shapes of v1.24 sections 3.7 to 3.10. Durations are nanoseconds.
+"""Swarm specs: the user's desired state, in the shapes of v1.24 sections 3.7 to 3.10. Durations are nanoseconds.
 
-The system never writes a spec. `None` means an absent field, whose default applies at its use. Newer fields of a
+The system never writes a spec. `None` means an absent field, whose default applies where it is used. Newer fields of a
 current CLI are decoded here if served, and refused otherwise.
 """
 
@@ -363,7 +363,7 @@ class PortConfig(Spec, frozen=True, kw_only=True):
         return self.publish_mode == "host"
 
     def granted_by(self, port: PortConfig) -> bool:
-        """Whether a service's port is this wish. Nodes choose the numbers of ports of mode host."""
+        """Whether a service's port satisfies this request. Nodes choose the numbers of ports of mode host."""
         if self.on_host:
             return port == self
         if not port.published_port or self.published_port not in (0, port.published_port):
@@ -381,7 +381,7 @@ class EndpointSpec(Spec, frozen=True, kw_only=True):
         return [port for port in self.ports if port.on_host]
 
     def granted_by(self, ports: Sequence[PortConfig]) -> bool:
-        """Whether a service's ports are the wished ones."""
+        """Whether a service's ports are the requested ones."""
         return len(ports) == len(self.ports) and all(
             want.granted_by(have) for want, have in zip(self.ports, ports, strict=True)
         )
@@ -397,7 +397,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     update_config: UpdateConfig | None = None
     rollback_config: UpdateConfig | None = None
     networks: list[NetworkAttachmentConfig | str] = []
-    """The older place, by the document's text names or ids; stored in the task template."""
+    """The older field, by the document's text names or ids; stored in the task template."""
     endpoint_spec: EndpointSpec | None = None
 
     @property
@@ -412,7 +412,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
 
 
 class IPAMPool(Spec, frozen=True, kw_only=True):
-    """A user's wish for a subnet; addresses are text."""
+    """A user's request for a subnet; addresses are text."""
 
     subnet: str = ""
     range: str = ""
@@ -491,7 +491,7 @@ class CAConfig(Spec, frozen=True, kw_only=True):
     signing_ca_cert: Annotated[str, since("1.30")] = msgspec.field(name="SigningCACert", default="")
     """A root to replace the swarm's, PEM."""
     signing_ca_key: Annotated[str, since("1.30")] = msgspec.field(name="SigningCAKey", default="")
-    """The new root's key. Never stored here, and in no answer."""
+    """The new root's key. Never stored here, and in no response."""
     force_rotate: Annotated[int, since("1.30")] = 0
     """A changed number replaces the root, by a new root if none is given."""
 

@@ -144,7 +144,7 @@ class JobStatusView(Api, kw_only=True):
 
 
 class WaitingView(Api, kw_only=True):
-    """A task that shall run and doesn't: since when, why, and a cure."""
+    """A task that shall run and doesn't: since when, why, and a hint."""
 
     task_id: str
     slot: int | UnsetType = UNSET
@@ -156,7 +156,7 @@ class WaitingView(Api, kw_only=True):
 
 
 class ScalingView(Api, kw_only=True):
-    """The last change of a service's number of tasks by their use."""
+    """The autoscaler's last change of the replica count."""
 
     at: str
     before: int
@@ -177,7 +177,7 @@ class ServiceView(ObjectView, kw_only=True):
     next_run: Annotated[str | UnsetType, since("1.25")] = UNSET
     """Likewise: the time of the next run by the clock."""
     last_scaling: Annotated[ScalingView | UnsetType, since("1.25")] = UNSET
-    """For services whose number of tasks follows their use."""
+    """For autoscaled services."""
 
 
 class ContainerStatusView(Api, kw_only=True):
@@ -225,7 +225,7 @@ class TaskView(ObjectView, kw_only=True):
     volumes: Annotated[None, since("1.42")] = None
     """Cluster volumes: always none."""
     hint: Annotated[str | UnsetType, since("1.25")] = msgspec.field(name="Cure", default=UNSET)
-    """A known cure for the error in the status; dockerd has no such field."""
+    """A known hint for the error in the status; dockerd has no such field."""
 
 
 class ServiceCreated(Api, kw_only=True):

@@ -73,7 +73,7 @@ class SwarmInfo(Api):
     managers: int = 0
     cluster: ClusterView | None = None
     warnings: Annotated[list[str] | msgspec.UnsetType, since("1.40")] = msgspec.UNSET
-    """Told again among the warnings of the engine."""
+    """Repeated among the warnings of the engine."""
 
 
 SEVERAL_PLATFORMS = ("driver-type", "io.containerd.snapshotter.v1")

@@ -1,5 +1,5 @@
-"""A client of a manager reaches a task's container on any node: the node calls that manager, and bytes travel both ways
-until either side ends the visit."""
+"""Tunnel messages: a client of a manager reaches a task's container on any node. The node connects to that manager, and
+bytes travel both ways until either side closes the tunnel."""
 
 from __future__ import annotations
 

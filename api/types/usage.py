@@ -1,4 +1,4 @@
-"""The use of a node's host: its processors, memory and disk; and of single tasks on it."""
+"""The resource usage of a node's host: its CPUs, memory and disk; and of single tasks on it."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from api.types.base import Record
 
 TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
-"""A disk with less room than both is nearly full."""
+"""A disk with less free space than both is nearly full."""
 
 
 class NodeUsage(Record, frozen=True, kw_only=True):
-    """The use of the whole host, by any program. Told with heartbeats, and kept in the leader's memory alone."""
+    """The usage of the whole host, by any program. Reported with heartbeats, and kept in the leader's memory alone."""
 
     cpu: int = 0
-    """Thousandths of all processors, since the last heartbeat."""
+    """Thousandths of all CPUs, since the last heartbeat."""
     memory_bytes: int = 0
     """Memory unavailable to further programs."""
     disk_bytes: int = 0
@@ -30,10 +30,11 @@ class NodeUsage(Record, frozen=True, kw_only=True):
 
 
 class TaskUsage(Record, frozen=True, kw_only=True):
-    """The use of a task's container. Told with heartbeats for services that ask for it (`manager.autoscaler.decide`)."""
+    """The resource usage of a task's container. Reported with heartbeats for services that ask for it
+    (`manager.autoscaler.decide`)."""
 
     nano_cpus: int = 0
-    """10^9 is a whole processor, since the last heartbeat."""
+    """10^9 is a whole CPU, since the last heartbeat."""
     memory_bytes: int = 0
     """Without what the kernel would free at once."""
 

@@ -1,4 +1,4 @@
-"""Names of processors, from the kernel's to the images'."""
+"""Maps the kernel's names of CPU architectures to those of images."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Truth as text, as programs in Go read it. Pure."""
+"""Booleans as text, as Go programs parse them. Pure."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Encrypted overlays: the key for a pair of nodes from the sender's secret, and the growth of packets.
 
-ESP in transport mode with `rfc4106(gcm(aes))`, keys of 128 bits and four bytes of salt (RFC 4106). docs/adr/0008 tells
-why no nonce is ever used twice with a key.
+ESP in transport mode with `rfc4106(gcm(aes))`, keys of 128 bits and four bytes of salt (RFC 4106). docs/adr/0008
+explains why no nonce is ever used twice with a key.
 """
 
 from __future__ import annotations
@@ -28,6 +28,6 @@ def pair(sender: str, receiver: str) -> str:
 
 
 def pair_key(secret: bytes, sender: str, receiver: str) -> bytes:
-    """Key and salt for traffic from the owner of `secret`, at `sender`, to `receiver`. Tells nothing of the secret."""
+    """Key and salt for traffic from the owner of `secret`, at `sender`, to `receiver`. Does not reveal the secret."""
     name = pair(sender, receiver).encode()
     return hashlib.blake2b(name, key=secret, person=b"shoal overlay", digest_size=KEY_BYTES).digest()

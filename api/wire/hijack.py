@@ -49,8 +49,8 @@ def complete(data: bytes | bytearray) -> bool:
 def cut(data: bytes | bytearray) -> HeadSplitter | None:
     """The cut for a request that takes over the connection; None for every other request.
 
-    `data` begins at a request's first byte and holds its whole head. A chunked body is None too: its end can't be told
-    from here, and no client sends a chunked body with these requests.
+    `data` begins at a request's first byte and holds its whole head. A chunked body is None too: its end can't be
+    determined from here, and no client sends a chunked body with these requests.
     """
     end = data.find(b"\r\n\r\n")
     if end < 0:

@@ -1,6 +1,6 @@
-"""Cures for a waiting or failed task, by the reason in its status. Pure.
+"""Hints for a waiting or failed task, by the reason in its status. Pure.
 
-Reasons are Docker's texts, which clients compare; so the cure stands beside them. This module knows phrases of the
+Reasons are Docker's texts, which clients compare; so the hint stands beside them. This module knows phrases of the
 engine, the scheduler and the allocator.
 """
 

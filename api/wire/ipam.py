@@ -214,12 +214,12 @@ def mac_of(address: IPv4Address | IPv6Address) -> str:
 
 
 PAIRED_PREFIX_MAX = 96
-"""Longest prefix with room for an IPv4 address."""
+"""Longest prefix with space for an IPv4 address."""
 
 
 def paired(address: str, subnet: str, ip_range: str = "") -> str:
     """The IPv6 address beside this IPv4 address on a network of a swarm. Both end in the same four bytes: so nobody has
-    to keep a second account of addresses, and the hardware address follows from either."""
+    to keep a second account of addresses, and the MAC address follows from either."""
     return str(IPv6Network(ip_range or subnet).network_address + int(IPv4Address(address)))
 
 

@@ -19,7 +19,7 @@ def check_name(name: str) -> None:
 
 
 def check_ipam(ipam: IPAM | None, *, ipv6: bool) -> None:
-    """Raises InvalidArgument with all faults of the wished addresses, in dockerd's words. IPv6 addresses count only
+    """Raises InvalidArgument with all faults of the requested addresses, in dockerd's words. IPv6 addresses count only
     with `ipv6`."""
     wrong = [each for config in (ipam and ipam.config) or () for each in _errors(config, ipv6=ipv6)]
     if wrong:

@@ -1,4 +1,4 @@
-"""A container's use (`GET /containers/{id}/stats`) in the versions of the API. Pure."""
+"""Container stats (`GET /containers/{id}/stats`) in each API version. Pure."""
 
 from __future__ import annotations
 

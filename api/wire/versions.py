@@ -1,9 +1,9 @@
-"""API versions: the served range, and the turning down of answers to an older version.
+"""API versions: the served range, and the turning down of responses to an older version.
 
 Handlers speak the newest shape, and fields name their versions themselves (`api.types.since`). From these a plan is
-made once for each type and version: the fields to take out of an answer, at any depth.
+made once for each type and version: the fields to take out of a response, at any depth.
 
-A path without a version is served at the newest version, as dockerd does. Its answers also keep fields of older
+A path without a version is served at the newest version, as dockerd does. Its responses also keep fields of older
 versions: programs written against an older engine of ours never named a version, and still find these fields.
 """
 
@@ -27,7 +27,7 @@ NEWEST: Version = (1, 51)
 _PREFIX = re.compile(r"/v(\d{1,3})\.(\d{1,3})(?=/)")
 
 Cut = Callable[[Any], None]
-"""Takes fields unknown to a version out of an answer in plain dicts and lists."""
+"""Takes fields unknown to a version out of a response in plain dicts and lists."""
 
 
 def text(version: Version) -> str:

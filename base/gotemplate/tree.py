@@ -278,7 +278,7 @@ class _Parser:
 
 
 class _Line:
-    """The tokens of an action, and a place in them."""
+    """The tokens of an action, and a position in them."""
 
     def __init__(self, tokens: Sequence[Token]) -> None:
         self._tokens = tokens

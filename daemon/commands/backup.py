@@ -1,9 +1,9 @@
-"""`shoald backup` and `shoald restore`: a manager's state in an encrypted file, and a swarm begun anew from it.
+"""`shoald backup` and `shoald restore`: a manager's state in an encrypted file, and a swarm begun again from it.
 
 A backup is taken from a live manager without a stop: the log is copied in a single read transaction, opened with its
 keys and checked record by record, and the file is read back before the command reports success. A restored manager is
 alone: members of the old swarm count as removed, because a member without memory of its votes is a danger to the
-others. Files sealed by autolock stay sealed in the backup: the unlock key is needed to check them, and to begin anew.
+others. Files sealed by autolock stay sealed in the backup: the unlock key is needed to check them, and to begin again.
 
 Format: `SHOALBK1`, a salt, a nonce, then MessagePack sealed with AES-256-GCM under a key made by scrypt.
 """
@@ -141,7 +141,7 @@ def catch_up(host: str) -> None:
 
 
 def ask(host: str, address: str) -> dict[str, Any]:
-    """The daemon's answer. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
+    """The daemon's response. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
     scheme, path, _ = split_host(host)
     if scheme != "unix":
         raise InvalidArgument("--host: a backup is taken on the manager itself, through its unix socket")

@@ -1,4 +1,5 @@
-"""What a daemon leaves on its host: networks, cgroups and sockets for containers that run on, and its data.
+"""Removes what a daemon leaves on its host: networks, cgroups and sockets for containers that keep running, and its
+data.
 
 `shoald uninstall` removes the former after the last container's end, and the data only on request.
 """

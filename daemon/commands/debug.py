@@ -18,7 +18,7 @@ from daemon.hosts import DEFAULT_HOST, split_host
 
 
 def main(words: Sequence[str]) -> str:
-    """The answer as indented JSON. Raises as `ask`."""
+    """The response as indented JSON. Raises as `ask`."""
     parser = argparse.ArgumentParser(prog="shoald debug", description="Ask the daemon that runs on this host.")
     parser.add_argument("question", choices=["network-check", "network-rekey", "rebalance"])
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
@@ -27,7 +27,8 @@ def main(words: Sequence[str]) -> str:
 
 
 def ask(host: str, question: str, method: str = "POST", body: bytes | None = None) -> bytes:
-    """The daemon's answer in JSON. Raises InvalidArgument (also in the daemon's words), Unavailable (none answers)."""
+    """The daemon's response in JSON. Raises InvalidArgument (also in the daemon's words), Unavailable (none
+    answers)."""
     kind, path, _ = split_host(host)
     if kind != "unix":
         raise InvalidArgument(f"{host}: only a unix socket can be asked")

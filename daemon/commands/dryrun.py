@@ -1,6 +1,6 @@
-"""A socket in place of a daemon's: questions go on to the daemon, changes are written down and never made.
+"""A dry-run proxy for the daemon's socket: reads are forwarded, changes are recorded and never applied.
 
-So a client like `docker stack deploy` reveals its plan. "Made" objects are among the answers from then on: the client
+So a client like `docker stack deploy` reveals its plan. "Made" objects are among the responses from then on: the client
 looks for its secrets and configs before it makes their services.
 """
 
@@ -79,7 +79,7 @@ class DryRun:
                 thread.join()
 
     def pass_on(self, handler: BaseHTTPRequestHandler) -> None:
-        """Pass a question on, and add "made" objects to its answer."""
+        """Pass a question on, and add "made" objects to its response."""
         connection = UnixConnection(str(self.target))
         try:
             headers = {name: value for name, value in handler.headers.items() if name.lower() != "connection"}
@@ -104,7 +104,7 @@ class DryRun:
             handler.wfile.write(body)
 
     def write_down(self, handler: BaseHTTPRequestHandler) -> None:
-        """Write a change down without making it. The answer is the answer to a real change."""
+        """Write a change down without making it. The response is the response to a real change."""
         text = handler.rfile.read(int(handler.headers.get("Content-Length") or 0))
         match = _PATH.match(handler.path)
         if match is None or match[2] not in _MADE:

@@ -97,7 +97,7 @@ def uninstall(words: Sequence[str]) -> str:
 
 
 def unit_text(unit: str, program: Path) -> str:
-    """A unit for a daemon in another place than Debian's package. Pure but for the read."""
+    """A unit for a daemon installed elsewhere than by the Debian package. Pure but for the read."""
     if any(character.isspace() or character in '%"\\' for character in str(program)):
         raise InvalidArgument(f"{program}: systemd can't be given this path: install shoald elsewhere")
     text = resources.files("daemon.commands").joinpath("units", unit).read_text()

@@ -1,7 +1,7 @@
-"""`shoald open`: a live page of an engine and its swarm, in a browser.
+"""`shoald open`: a web UI of an engine and its swarm, in a browser.
 
-The page is served from here, on loopback, until Ctrl-C; the daemon needs no setting. `--key` asks a daemon with a page
-of its own (`--ui`) for a link instead.
+The web UI is served from here, on loopback, until Ctrl-C; the daemon needs no setting. `--key` asks a daemon with a
+page of its own (`--ui`) for a link instead.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def link(address: str, key: str) -> str:
 
 
 def _ask(path: str, method: str, address: str, body: dict[str, str] | None = None) -> dict[str, str]:
-    """The daemon's answer. Raises InvalidArgument with its words, Unavailable."""
+    """The daemon's response. Raises InvalidArgument with its words, Unavailable."""
     connection = UnixConnection(path, ASK_S)
     try:
         headers = {"Content-Type": "application/json"} if body else {}

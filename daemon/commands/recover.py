@@ -13,7 +13,7 @@ from daemon.hosts import DEFAULT_HOST
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises InvalidArgument in the daemon's words, Unavailable without an answer."""
+    """Returns the text for the user. Raises InvalidArgument in the daemon's words, Unavailable without a response."""
     parser = argparse.ArgumentParser(
         prog="shoald recover",
         description="List rebuilt records, and containers that no record names. "
@@ -38,7 +38,7 @@ def main(words: Sequence[str]) -> str:
 
 
 def describe(losses: Losses) -> Iterator[str]:
-    """The answer in lines. Pure."""
+    """The response in lines. Pure."""
     for each in losses.rebuilt:
         kept = f"; the old file is {each.kept}" if each.kept else ""
         rest = "" if each.whole else "; something may be missing"

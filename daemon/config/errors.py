@@ -1,4 +1,4 @@
-"""Refused settings, gathered: a user hears of all of them at once. Pure."""
+"""Collects configuration errors, so that the user sees all of them at once. Pure."""
 
 from __future__ import annotations
 

@@ -150,7 +150,7 @@ class Foreign(msgspec.Struct, frozen=True):
     flag: str = ""
     """If different from `--key`."""
     harmless: tuple[Any, ...] | None = None
-    """Values without any wish beyond Shoal's means; None: all values."""
+    """Values that ask for nothing that Shoal does not support; None: all values."""
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -158,7 +158,7 @@ class Foreign(msgspec.Struct, frozen=True):
         return (*short, f"--{self.flag or self.key}")
 
     def check(self, value: Any) -> None:
-        """Raises InvalidArgument for a wish that would otherwise be ignored without a word."""
+        """Raises InvalidArgument for a value that would otherwise be ignored silently."""
         if self.harmless is not None and value not in self.harmless:
             raise InvalidArgument(f"{self.key}: {value!r} can't be had: {self.why}")
 

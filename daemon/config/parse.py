@@ -1,4 +1,5 @@
-"""The values of settings, from flags or daemon.json. Pure. All functions raise InvalidArgument naming the setting."""
+"""Parses the values of settings, from flags or daemon.json. Pure. All functions raise InvalidArgument naming the
+setting."""
 
 from __future__ import annotations
 

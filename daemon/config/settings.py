@@ -34,9 +34,9 @@ RELOADED = (
     "insecure_registries",
     "shutdown_timeout",
 )
-"""Fields of `Config` read anew by SIGHUP; all others are read once, at start."""
+"""Fields of `Config` read again by SIGHUP; all others are read once, at start."""
 CERTIFICATES = Path.home() / ".docker"
-"""dockerd's place, too."""
+"""The same path as dockerd's."""
 
 
 class Config(msgspec.Struct, frozen=True):

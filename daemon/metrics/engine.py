@@ -1,8 +1,8 @@
-"""`--metrics-addr`: figures in Prometheus' format, by dockerd's names if they exist.
+"""`--metrics-addr`: metrics in Prometheus' format, by dockerd's names if they exist.
 
 Times are kept during answers, and events at their publication; everything else is read on demand.
-`--metrics-containers` adds each running container's own use, by cAdvisor's names. The server is a process without
-rights (`server.py`), which gets the text and nothing else.
+`--metrics-containers` adds each running container's own use, by cAdvisor's names. The server is an unprivileged process
+(`server.py`), which gets the text and nothing else.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ READERS_MAX = 64
 
 
 class Metrics:
-    """The figures of a daemon."""
+    """The metrics of a daemon."""
 
     def __init__(self, engine: Engine, system: System, swarm: Swarm, *, containers: bool) -> None:
-        """`containers`: also tell each container's use."""
+        """`containers`: also report each container's usage."""
         self._engine, self._system, self._swarm = engine, system, swarm
         self._containers = containers
         self._owner = TaskOwner("metrics")
@@ -174,7 +174,7 @@ class _Now(Collector):
 
 
 def engine_metrics(info: SystemInfo) -> Iterator[Metric]:
-    """Figures of the host and its containers. Pure."""
+    """Metrics of the host and its containers. Pure."""
     about = {
         "version": info.server_version,
         "architecture": info.architecture,
@@ -228,7 +228,7 @@ def event_metrics(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
 
 
 def container_metrics(readings: Iterable[dict[str, Any]]) -> Iterator[Metric]:
-    """Figures of containers' use. Pure."""
+    """Metrics of containers' use. Pure."""
     labels = ["id", "name", "image"]
     cpu = CounterMetricFamily("container_cpu_usage_seconds", "Cumulative cpu time consumed in seconds", labels=labels)
     memory = GaugeMetricFamily("container_memory_usage_bytes", "Current memory usage in bytes", labels=labels)

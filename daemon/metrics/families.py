@@ -1,4 +1,4 @@
-"""Counters of the daemon's parts, in the words of Prometheus' library. Pure."""
+"""Converts the daemon's counters to Prometheus metric families. Pure."""
 
 from __future__ import annotations
 

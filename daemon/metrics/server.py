@@ -1,4 +1,4 @@
-"""The metrics' server as a process without rights: it serves `GET /metrics`, and the daemon makes the text."""
+"""The metrics' server as an unprivileged process: it serves `GET /metrics`, and the daemon makes the text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a manager knows of its swarm, as figures for Prometheus. Loads nothing of managers on a host without one."""
+"""Prometheus metrics of a manager and its swarm. Loads nothing of managers on a host without one."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     yield from _raft(manager, raft)
     yield from _dispatcher(manager.dispatcher)
     yield from _usages(manager)
-    if raft.is_leader:  # an alert for each trouble, and not for each manager
+    if raft.is_leader:  # an alert for each problem, and not for each manager
         yield _problems(manager)
     yield GaugeMetricFamily(
         "shoal_store_index",
@@ -95,7 +95,7 @@ def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
 
 
 def _usages(manager: Manager) -> Iterator[Metric]:
-    """Of all nodes, on the leader alone: the others are not told."""
+    """Of all nodes, on the leader alone: the others get no reports."""
     labels = ["node_id", "node"]
     cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "What of a node's processors is used, from 0 to 1", labels=labels)
     memory = GaugeMetricFamily("shoal_node_memory_used_bytes", "Memory that a node's programs use", labels=labels)

@@ -1,4 +1,4 @@
-"""The addresses of a swarm node: to listen on, and to tell the swarm (v1.24 "Initialize a new swarm").
+"""The addresses of a swarm node: to listen on, and to advertise (v1.24 "Initialize a new swarm").
 
 Only `interface_addresses` and `address_towards` read this machine. The other functions take the addresses as values.
 """

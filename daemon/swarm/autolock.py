@@ -15,7 +15,8 @@ class Autolock:
     """Of one membership."""
 
     def __init__(self, sealer: KeySealer, save_identity: Callable[[], None], directory: Path) -> None:
-        """`save_identity` writes the node's key as the vault says; `directory` is the membership's."""
+        """`save_identity` writes the node's key sealed or plain, as the sealer requires; `directory` is the
+        membership's."""
         self._directory = directory
         self._sealer = sealer
         self._save_identity = save_identity

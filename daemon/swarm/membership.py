@@ -185,11 +185,11 @@ class Membership:
         await asyncio.wait((returning,))
 
     async def attach(self, request: AttachRequest) -> AttachResponse:
-        """A place on one of the swarm's networks for a container of this node's user."""
+        """Attach a standalone container of this node to one of the swarm's networks."""
         return await self._agent().ask(DISPATCHER_ATTACH, request)
 
     async def detach(self, ids: Sequence[str]) -> None:
-        """Give such places back."""
+        """Release such attachments."""
         await self._agent().ask(DISPATCHER_DETACH, DetachRequest(ids=list(ids)))
 
     def _agent(self) -> Agent:

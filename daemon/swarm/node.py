@@ -51,7 +51,7 @@ PROMOTION_RETRY_S = 3.0
 DISK_RETRY_S = 2.0
 CLONE_CHECK_S = 1.0
 FREE_BYTES = 16 << 20
-"""Free room without which no manager starts: it would take part in elections, and end at its first write."""
+"""Free space without which no manager starts: it would take part in elections, and end at its first write."""
 START_S = 60.0
 """The limit for a manager's start, until the manager knows the swarm."""
 READY_S = 30.0

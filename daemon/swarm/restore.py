@@ -1,4 +1,5 @@
-"""This node's membership as the files tell at a start. The content of a lost `state.json` is found again elsewhere."""
+"""This node's membership as read from its files at startup. The content of a lost `state.json` is found again
+elsewhere."""
 
 from __future__ import annotations
 

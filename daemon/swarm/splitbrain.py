@@ -46,7 +46,7 @@ async def check_force_new_cluster(directory: Path, others: Collection[str], conn
 
 
 class SessionGuard:
-    """Decides whether this node takes orders from a dispatcher."""
+    """Decides whether this node accepts assignments from a dispatcher."""
 
     def __init__(self, node_id: str, manager: Callable[[], Manager | None], connect: Connect, clock: Clock) -> None:
         """`manager`: this node's manager, if one runs."""

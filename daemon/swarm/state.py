@@ -35,7 +35,7 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
     """Where to ask first after a restart, or for promotion."""
     requested_listen: str = msgspec.field(name="listen_asked", default="")
     requested_advertise: str = msgspec.field(name="advertise_asked", default="")
-    """As the user wrote them: an interface's name, and nothing, are looked up anew at each start."""
+    """As the user wrote them: an interface's name, and nothing, are looked up again at each start."""
     advertise_local: bool = False
     """The advertised address was this host's own, not one that others translate."""
     data_path_addr: str = ""
@@ -52,7 +52,7 @@ def _kept(directory: Path) -> MirroredFile:
 
 
 def write_state(directory: Path, state: NodeState) -> None:
-    """Replace state.json and its second copy; durable on return."""
+    """Replace state.json and its mirror copy; durable on return."""
     _kept(directory).write(msgspec.json.encode(state), STATE_MODE)
 
 
@@ -79,7 +79,7 @@ def _readable(directory: Path) -> Iterator[tuple[bytes, NodeState]]:
 
 
 def is_member(directory: Path) -> bool:
-    """Whether this node is in a swarm, as far as a look at the names tells."""
+    """Whether this node is in a swarm, judging by file names alone."""
     return _kept(directory).there
 
 

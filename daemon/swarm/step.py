@@ -1,6 +1,6 @@
 """The phases of a node's life in swarms, and the next action for the node's manager. Pure.
 
-`membership` reports the events of the first table, `node` the events of the second, and both carry out the answers.
+`membership` reports the events of the first table, `node` the events of the second, and both carry out the responses.
 """
 
 from __future__ import annotations

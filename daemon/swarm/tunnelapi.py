@@ -1,4 +1,4 @@
-"""The API of single containers, for managers whose clients look at tasks that run here."""
+"""The API of single containers, served through tunnels to the clients of managers."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class TunnelApi:
     """All of one engine."""
 
     def __init__(self, engine: Engine, authz: AuthzMiddleware | None) -> None:
-        """`authz`: this host's own, which decides on visitors, too."""
+        """`authz`: this host's own, which authorizes tunneled requests, too."""
         self._authz = authz
         self._execs = engine.containers.execs
         routes = [*container.routes(engine.containers), *exec_router.routes(self._execs)]

@@ -1,4 +1,4 @@
-"""Finds the host name for links to the page. Pure."""
+"""Finds the host name for links to the web UI. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ALL = ("0.0.0.0", "::")
 
 def certified(certificate_pem: bytes) -> list[str]:
     """Names and addresses that a certificate is valid for, in its order. Empty for a certificate that can't be parsed:
-    the page can be served with it all the same."""
+    the web UI can be served with it all the same."""
     try:
         certificate = x509.load_pem_x509_certificate(certificate_pem)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -23,10 +23,10 @@ def certified(certificate_pem: bytes) -> list[str]:
 
 
 def found_at(listening: str, own: str, names: Sequence[str]) -> str:
-    """The host for a link to the page: reachable from other machines, and covered by the certificate where possible.
+    """The host for a link to the web UI: reachable from other machines, and covered by the certificate where possible.
 
     Args:
-        listening: the address that the page listens on.
+        listening: the address that the web UI listens on.
         own: an address of this host.
         names: names that the certificate is valid for; empty without TLS.
     """

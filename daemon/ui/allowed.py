@@ -1,7 +1,7 @@
-"""Decides which API requests the page may pass on: only those that the page needs. Pure.
+"""Decides which API requests the web UI may pass on: only those that the web UI needs. Pure.
 
-So an attacker who controls the browser can do no more than the page can. This is still much, because the page can
-create services and containers. But the page can't read join tokens, build images or push them.
+So an attacker who controls the browser can do no more than the web UI can. This is still much, because the web UI can
+create services and containers. But the web UI can't read join tokens, build images or push them.
 """
 
 from __future__ import annotations
@@ -41,6 +41,6 @@ _ALLOWED = {
 
 
 def is_allowed(method: str, path: str) -> bool:
-    """Whether the page may send this request. `path`: without the API version and the leading slash."""
+    """Whether the web UI may send this request. `path`: without the API version and the leading slash."""
     pattern = _ALLOWED.get(method)
     return pattern is not None and pattern.fullmatch(path) is not None

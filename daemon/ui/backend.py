@@ -1,7 +1,7 @@
-"""The desk behind the page: keeps the sessions, and carries out what the page's server asks for browsers.
+"""The backend behind the web UI: keeps the sessions, and carries out what the web UI's server asks for browsers.
 
-The server reads what strangers send, so the desk trusts it with nothing: each request needs the secret of a session,
-and can do only what the page can. The desk is a client of the daemon's API.
+The server reads what strangers send, so the backend trusts it with nothing: each request needs the secret of a session,
+and can do only what the web UI can. The backend is a client of the daemon's API.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 NO_SESSION = "You need a link with a key to see this page: `shoald open` prints one."
 CONNECTIONS_MAX = 2000
 ASK_S = 30.0
-"""Time for a request to arrive from the page's server, which has it whole."""
+"""Time for a request to arrive from the web UI's server, which has it whole."""
 STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_-]*")
 """The name of a stack."""
 QUERY = re.compile("[!-~]*")
@@ -87,7 +87,7 @@ class UiBackend:
             line.close()
 
     async def _respond(self, request: ApiRequest, line: Channel) -> None:
-        """Raises ShoalError if the answer has not begun, ConnectionError."""
+        """Raises ShoalError if the response has not begun, ConnectionError."""
         what = request.what
         if isinstance(what, wire.Key):
             secret = self.sessions.open(what.key, request.host)
@@ -182,7 +182,7 @@ async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
 
 
 async def _while_wanted(line: Channel, work: Coroutine[Any, Any, None]) -> None:
-    """Work until the page's server hangs up, because the browser has left."""
+    """Work until the web UI's server hangs up, because the browser has left."""
     async with alongside(work) as doing, alongside(line.ended()) as left:
         await asyncio.wait([doing, left], return_when=asyncio.FIRST_COMPLETED)
     if not doing.cancelled():

@@ -1,4 +1,4 @@
-"""The page's client of the daemon's API, on a unix socket."""
+"""The web UI's client of the daemon's API, on a unix socket."""
 
 from __future__ import annotations
 

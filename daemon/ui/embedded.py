@@ -1,6 +1,6 @@
-"""The page that the daemon itself serves (`--ui`).
+"""The web UI that the daemon itself serves (`--ui`).
 
-Its server is a process without rights (`main.py`). The desk is in the daemon, and reaches the API through a unix
+Its server is an unprivileged process (`main.py`). The backend is in the daemon, and reaches the API through a unix
 socket of its own, like any client.
 """
 
@@ -39,10 +39,10 @@ class EmbeddedUi:
         self._names = names
         self._backend: UiBackend | None = None
         self._certified: list[str] = []
-        """Names that the page's certificate is valid for."""
+        """Names that the web UI's certificate is valid for."""
 
     async def start(self, api: App, stack: contextlib.AsyncExitStack) -> None:
-        """Serve the page until `stack` is closed, if the configuration has `--ui`. Raises Conflict for an address in
+        """Serve the web UI until `stack` is closed, if the configuration has `--ui`. Raises Conflict for an address in
         use."""
         if not self._config.ui:
             return

@@ -1,7 +1,7 @@
-"""The event stream of the page: changes of the swarm, events of the engine, and whether the daemon answers.
+"""The event stream of the web UI: changes of the swarm, events of the engine, and whether the daemon answers.
 
 Each line is a JSON object. Lines of `GET /swarm/picture` are passed on unchanged. An event becomes `{"Event": …}`.
-`{"Alone": …}` says why there is no picture of a swarm: the host is in no swarm, or is no manager. `{"Lost": …}` says
+`{"Alone": …}` says why there is no overview of a swarm: the host is in no swarm, or is no manager. `{"Lost": …}` says
 that the daemon does not answer.
 """
 
@@ -46,7 +46,7 @@ async def feed(api: DaemonApi, send: Send) -> None:
 
 
 async def _overview(api: DaemonApi, send: Send) -> None:
-    """Send the swarm's picture, again and again: the daemon may restart, and the host may join or leave a swarm."""
+    """Send the swarm's overview, again and again: the daemon may restart, and the host may join or leave a swarm."""
     reported = b""
     while True:
         try:

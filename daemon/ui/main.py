@@ -1,4 +1,4 @@
-"""The page's server as a process without rights: it serves browsers, and has the desk in the daemon do the rest."""
+"""The web UI's server as an unprivileged process: it serves browsers, and has the backend in the daemon do the rest."""
 
 from __future__ import annotations
 

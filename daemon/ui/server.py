@@ -1,4 +1,4 @@
-"""The page's web server: static files, and the browsers' requests, which it passes on to the desk (`backend.py`).
+"""The web UI's web server: static files, and the browsers' requests, which it passes on to the backend (`backend.py`).
 
 Scripts of other websites get no access. Browsers send the session cookie to this page only. Every request except those
 for files needs a header that only scripts of the same origin can send. The API's own rules for browsers apply as well.
@@ -29,7 +29,8 @@ from daemon.ui import wire
 from daemon.ui.wire import ApiRequest, Head
 
 HEADER = "X-Shoal-Page"
-"""The page's script sends this header. Scripts of another origin would need permission (CORS), which is never given."""
+"""The web UI's script sends this header. Scripts of another origin would need permission (CORS), which is never
+given."""
 FILES = Path(__file__).parent / "static"
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 SAFE = {
@@ -54,7 +55,7 @@ class StackBody(Api):
 
 
 def _policy(document: bytes) -> str:
-    """What a browser may load and run: files of the page, and the scripts within its document."""
+    """What a browser may load and run: files of the web UI, and the scripts within its document."""
     own = (sha256(script).digest() for script in re.findall(rb"<script>(.*?)</script>", document, re.DOTALL))
     scripts = " ".join(["'self'", *(f"'sha256-{b64encode(digest).decode()}'" for digest in own)])
     return (
@@ -69,7 +70,7 @@ def read_files() -> dict[str, bytes]:
 
 
 class UiServer:
-    """The page on one address."""
+    """The web UI on one address."""
 
     def __init__(
         self,
@@ -81,10 +82,10 @@ class UiServer:
     ) -> None:
         """
         Args:
-            dial: makes a connection to the desk.
+            dial: makes a connection to the backend.
             files: those of `read_files`.
             names: host names of this machine.
-            secure: the page is served with TLS.
+            secure: the web UI is served with TLS.
         """
         self._dial = dial
         self._secure = secure
@@ -153,7 +154,7 @@ class UiServer:
         return await self._response(request, what)
 
     async def _terminal(self, request: web.Request) -> web.StreamResponse:
-        """Open a shell in a container of this host, or of a task. A websocket can't have the page's header, so the
+        """Open a shell in a container of this host, or of a task. A websocket can't have the web UI's header, so the
         Origin header is checked instead."""
         origin = request.headers.get("Origin", "")
         if origin.partition("://")[2] != request.host:
@@ -173,7 +174,7 @@ class UiServer:
 
     @contextlib.asynccontextmanager
     async def _forward(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Channel]]:
-        """Pass a request on. Raises Unavailable without an answer."""
+        """Pass a request on. Raises Unavailable without a response."""
         peer = request.transport.get_extra_info("peername") if request.transport is not None else None
         secret = request.cookies.get(self._cookie(request), "")
         try:
@@ -191,7 +192,7 @@ class UiServer:
             line.close()
 
     async def _response(self, request: web.Request, what: wire.What) -> web.StreamResponse:
-        """The desk's answer, as it arrives."""
+        """The backend's response, as it arrives."""
         _check_header(request)
         request[HEADERS].update(self._safe)
         async with self._forward(request, what) as (head, line):

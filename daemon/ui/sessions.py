@@ -1,4 +1,4 @@
-"""Sessions of the page. A key opens one session and is then used up.
+"""Sessions of the web UI. A key opens one session and is then used up.
 
 The key is part of the link that a user gets. The session's secret is in a cookie that scripts can't read.
 """
@@ -30,9 +30,9 @@ class Session(msgspec.Struct):
     user: str
     """The user for whom the key was made."""
     name: str
-    """Tells sessions apart in the log, and opens nothing."""
+    """Identifies the session in the log, and grants no access."""
     host: str
-    """The page's address as the browser uses it."""
+    """The web UI's address as the browser uses it."""
     seen: float
 
 

@@ -1,7 +1,7 @@
 """Stacks of the swarm: deploying, changing and removing them from compose files.
 
-The managers keep no compose file, so the page keeps the file of each stack in a config of the swarm. The config belongs
-to the stack, and `docker stack rm` removes both.
+The managers keep no compose file, so the web UI keeps the file of each stack in a config of the swarm. The config
+belongs to the stack, and `docker stack rm` removes both.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 
 class StackFile(Api):
-    """The body of `POST /stacks/{name}/plan` and `/deploy`, and the answer to `GET /stacks/{name}`."""
+    """The body of `POST /stacks/{name}/plan` and `/deploy`, and the response to `GET /stacks/{name}`."""
 
     file: str = ""
 
@@ -53,7 +53,7 @@ class Stacks:
         self._running = 0
 
     async def file(self, name: str) -> StackFile:
-        """The compose file of the latest deployment from the page; empty if there was none."""
+        """The compose file of the latest deployment from the web UI; empty if there was none."""
         kept = await self._kept(name)
         latest = max(kept, key=lambda config: str(config["CreatedAt"]), default=None)
         return StackFile(file=base64.b64decode(latest["Spec"]["Data"]).decode() if latest is not None else "")

@@ -1,7 +1,7 @@
-"""What the page's server and its desk say to each other. Each request of a browser has a connection of its own.
+"""Messages between the web UI's server and its backend. Each request of a browser has a connection of its own.
 
-The server sends an `ApiRequest`. The desk answers with a `Head`, and the pieces of the answer's body; an empty piece is its
-end. For a terminal, both sides send pieces, which are the messages of the browser's websocket.
+The server sends an `ApiRequest`. The backend answers with a `Head`, and the pieces of the response's body; an empty
+piece is its end. For a terminal, both sides send pieces, which are the messages of the browser's websocket.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ _LENGTH = struct.Struct(">I")
 
 
 class Key(msgspec.Struct, tag="Key"):
-    """Open a session. The answer's body is the session's secret."""
+    """Open a session. The response's body is the session's secret."""
 
     key: str
 
 
 class SessionInfo(msgspec.Struct, tag="About"):
-    """What the page needs to know of its session."""
+    """What the web UI needs to know of its session."""
 
 
 class Feed(msgspec.Struct, tag="Feed"):
@@ -74,13 +74,13 @@ class ApiRequest(msgspec.Struct):
     secret: str
     """The session's, from the browser's cookie."""
     host: str
-    """The page's address as the browser uses it."""
+    """The web UI's address as the browser uses it."""
     peer: str
     """The browser's address."""
 
 
 class Head(msgspec.Struct):
-    """The begin of an answer."""
+    """The begin of a response."""
 
     status: int = 200
     kind: str = "application/json"

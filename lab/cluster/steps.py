@@ -23,7 +23,7 @@ class World:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.broken: dict[str, Callable[[str], None]] = {}
-        """Hosts not to be asked, and how each is mended."""
+        """Hosts not to be asked, and how each is repaired."""
         self.leader = ""
         """The leader when the scenario last asked for it."""
         self.noted: set[str] = set()
@@ -112,7 +112,7 @@ def play(world: World, scenario: Scenario) -> None:
 
 
 def clean_up(world: World) -> None:
-    """Mend all hosts and remove all services."""
+    """Repair all hosts and remove all services."""
     for host in list(world.broken):
         world.mend(host)
     left = world.docker("service", "ls", "-q").split()

@@ -1,5 +1,5 @@
-"""The allocator's shell: networks get their pools, nodes their gate of the routing mesh, services their endpoint; and
-NEW tasks of an allocated service get their addresses and become PENDING."""
+"""The allocator's shell: networks get their pools, nodes their ingress endpoint, services their endpoint; and NEW tasks
+of an allocated service get their addresses and become PENDING."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Allocator:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._last: dict[str, int] = {}
-        """Last given address, by network. A new leader begins anew: only the order of addresses depends on it."""
+        """Last given address, by network. A new leader begins again: only the order of addresses depends on it."""
         self._last_vni = 0
         self._starved = False
         """An allocation has failed: the next freed address or port may help."""
@@ -167,7 +167,7 @@ class Allocator:
     def _allocated(
         self, service: Service, known: dict[str, Service], wanted: Collection[str], addresses: Addresses
     ) -> Service | None:
-        """The service with its endpoint; None if any part of the endpoint can't be had."""
+        """The service with its endpoint; None if any part of the endpoint cannot be allocated."""
         endpoint = ports.allocate(service, ports.ports_of(known.values(), but=service.id))
         if isinstance(endpoint, ports.Exhausted):
             log.error("no published port left service=%s protocol=%s", service.id, endpoint.protocol)

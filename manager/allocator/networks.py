@@ -1,7 +1,7 @@
 """Network ids, pools and addresses of the swarm. Pure.
 
-Nothing is remembered here: used addresses are read from their holders. A network holds its pools, a service its virtual
-addresses, a task its addresses while it may run, a node its gate's. So an address is free again together with its
+Nothing is remembered here: used addresses are read from their holders. A network holds its pools, a service its VIPs, a
+task its addresses while it may run, a node its ingress endpoint's. So an address is free again together with its
 holder's end, and none can leak.
 """
 
@@ -153,7 +153,7 @@ class Addresses:
         return [address, *networks6.pair(self._networks[network_id], address)]
 
     def take_this(self, network_id: str, address: str) -> str:
-        """The wished address, with its prefix length. Raises InvalidArgument, Conflict."""
+        """The requested address, with its prefix length. Raises InvalidArgument, Conflict."""
         network = self._networks[network_id]
         requested = parse_address("IPv4Address", address)
         own = next((pool for pool in map(IPv4Network, _subnets(network)) if requested in pool), None)
@@ -216,7 +216,7 @@ def wanted_networks(service: Service, ingress_id: str, apart: Container[str]) ->
 
 
 def has_virtual_ips(service: Service, network_ids: Iterable[str]) -> bool:
-    """Whether the endpoint's virtual addresses are on exactly these networks."""
+    """Whether the endpoint's VIPs are on exactly these networks."""
     endpoint = service.endpoint
     if endpoint is None:
         return False
@@ -225,8 +225,7 @@ def has_virtual_ips(service: Service, network_ids: Iterable[str]) -> bool:
 
 
 def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: Addresses) -> Endpoint | Exhausted:
-    """The endpoint with a virtual address on each network; existing addresses stay, and stay first. No addresses in
-    dnsrr mode."""
+    """The endpoint with a VIP on each network; existing addresses stay, and stay first. No addresses in dnsrr mode."""
     if endpoint.mode != "vip":
         return msgspec.structs.replace(endpoint, virtual_ips=[])
     had = {vip.network_id: vip for vip in endpoint.virtual_ips}
@@ -245,7 +244,7 @@ def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: 
 def attach(
     networks: Mapping[str, NetworkAttachmentConfig], addresses: Addresses
 ) -> list[NetworkAttachment] | Exhausted:
-    """A task's place on each network."""
+    """A task's attachment to each network."""
     attachments: list[NetworkAttachment] = []
     for network_id, config in networks.items():
         address = addresses.take(network_id)

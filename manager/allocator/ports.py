@@ -24,7 +24,7 @@ class Exhausted(msgspec.Struct, frozen=True):
 
 
 def ports_of(services: Iterable[Service], *, but: str = "") -> set[Port]:
-    """The held and wished published ports of all services except `but`."""
+    """The held and requested published ports of all services except `but`."""
     taken: set[Port] = set()
     for service in services:
         if service.id == but:

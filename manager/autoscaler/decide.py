@@ -1,7 +1,8 @@
-"""Services whose number of tasks follows their use. Pure.
+"""Autoscaling decisions: the replica count of a service follows the resource usage of its tasks. Pure.
 
-The use of a service's tasks tells how many tasks would have the wished use. The number grows soon after the use, and
-shrinks only after minutes with less. Tasks without figures are idle for the one, and busy for the other.
+The usage of a service's tasks determines how many tasks would reach the target usage. The count grows soon after the
+usage, and shrinks only after minutes of lower usage. Tasks without metrics are idle for the one, and busy for the
+other.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from manager.cron import schedule as cron
 from manager.spec import updatestatus
 
 SCALE: Final = "shoal.scale"
-"""On a service: the least and the most tasks, and the use to keep them at: `2-10 cpu=60% memory=80%`."""
+"""On a service: the minimum and maximum replica count, and the target usage: `2-10 cpu=60% memory=80%`."""
 GROW_S: Final = 15.0
 """For so long the tasks have to be too few before there are more."""
 SHRINK_S: Final = 300.0
 """For so long they have to be too many before there are fewer."""
 TOLERANCE: Final = 1.1
-"""A use above the wished use by less than this factor makes no more tasks."""
+"""A use above the requested use by less than this factor makes no more tasks."""
 WARM_UP_S: Final = 15.0
-"""The use of a task does not count while it starts."""
+"""The usage of a task does not count while it starts."""
 _RANGE: Final = re.compile(r"(\d{1,6})-(\d{1,6})", re.ASCII)
 _RIGHT: Final = "'2-10 cpu=60%'"
 
@@ -85,7 +86,7 @@ def of_labels(labels: Mapping[str, str]) -> Scale | None:
 
 
 def _whole_of(template: TaskSpec) -> dict[str, int]:
-    """What 100% is: a task's limit, or else its reservation; for the cpu, or else a whole processor."""
+    """What 100% is: a task's limit, or else its reservation; for the cpu, or else a whole CPU."""
     requested = template.resources or ResourceRequirements()
     limits, reserved = requested.limits or Resources(), requested.reservations or Resources()
     return {
@@ -116,7 +117,7 @@ def _with_count(spec: ServiceSpec, count: int) -> ServiceSpec:
 
 
 class Sample(NamedTuple):
-    """What the use of a service's tasks says at one moment."""
+    """The replica count that the usage of a service's tasks calls for at one moment."""
 
     at: float
     least: int

@@ -1,4 +1,5 @@
-"""Changes the number of tasks of services with `shoal.scale`, by the use that nodes tell with their heartbeats.
+"""The autoscaler: changes the replica count of services with `shoal.scale`, from the usage that nodes report with their
+heartbeats.
 
 What was seen is in memory alone: a new leader looks for as long as any leader does before it changes a number.
 """
@@ -21,14 +22,14 @@ from manager.store.transitions import Component
 
 log = logging.getLogger(__name__)
 LOOK_EVERY_S: Final = 5.0
-"""As often as nodes tell their use."""
+"""As often as nodes report their usage."""
 
 
 class UsageSource(Protocol):
     """The dispatcher, which hears the nodes."""
 
     def measure(self, service_ids: Collection[str]) -> None:
-        """From now on, have nodes tell the use of these services' tasks, and of no others."""
+        """From now on, have nodes report the usage of these services' tasks, and of no others."""
         ...
 
     def task_usage(self) -> Mapping[str, TaskUsage]:

@@ -1,4 +1,4 @@
-"""The first objects of a new swarm: its root of trust, its tokens, and its first manager."""
+"""Bootstraps a new swarm: its root CA, its join tokens, and its first manager."""
 
 from __future__ import annotations
 

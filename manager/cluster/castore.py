@@ -1,4 +1,4 @@
-"""The store in the eyes of the CA: the roles for certificates, and the records of issued certificates."""
+"""The store as seen by the CA: the roles for certificates, and the records of issued certificates."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class CaStore:
         return cluster
 
     def node(self, node_id: str) -> Node | None:
-        """The node, with the presently allowed role for a certificate as its wished role."""
+        """The node, with the presently allowed role for a certificate as its requested role."""
         node = self._store.view().get(Node, node_id)
         if node is None:
             return None

@@ -213,7 +213,7 @@ class Membership:
         await change()
 
     async def _demote(self, node: Node, status: ManagerStatus) -> None:
-        """Raft first: only then is the node told, and stops (manager/cluster/roles.py)."""
+        """Raft first: only then is the node notified, and stops (manager/cluster/roles.py)."""
         if not self.safe_to_remove(status.raft_id):
             return
         if status.raft_id == self._raft.raft_id:

@@ -25,7 +25,7 @@ DEFAULT = RaftConfig(limits=Limits(heartbeat_tick=HEARTBEAT_TICKS))
 
 
 def raft_settings(settings: Wished, present: RaftConfig) -> RaftConfig:
-    """`present` with the swarm's wishes; a 0 leaves the present value."""
+    """`present` with the swarm's settings; a 0 leaves the present value."""
     heartbeat = settings.heartbeat_tick * HEARTBEAT_TICKS or present.limits.heartbeat_tick
     election = settings.election_tick * ELECTION_TICKS // 3 or present.limits.election_tick
     limits = msgspec.structs.replace(

@@ -1,7 +1,7 @@
 """The keys that seal this manager's Raft log: in the certificates directory, beside the node's own key.
 
 A key is durable before its first use, and stays until a load of the log has shown that no record needs it. The file
-tells how its keys are wrapped: plain, or sealed while the swarm has autolock (`ca.autolock`).
+records how its keys are wrapped: plain, or sealed while the swarm has autolock (`ca.autolock`).
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class RaftKeys:
         return True
 
     def reseal(self) -> None:
-        """Store the keys again, sealed or plain by the vault's present state. Blocks."""
+        """Store the keys again, sealed or plain by the sealer's current state. Blocks."""
         self._write(self._keys)
 
     def prune(self) -> None:
@@ -123,7 +123,7 @@ class RaftKeys:
 
 
 def sealed_again(stored: bytes, sealer: KeySealer) -> bytes | None:
-    """The content of a file of keys, sealed by an open vault; None if it is damaged or sealed by another vault."""
+    """The content of a file of keys, sealed by an unlocked sealer; None if it is damaged or sealed by another key."""
     try:
         content = msgspec.json.decode(stored, type=_File)
         keys = sealer.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)

@@ -10,7 +10,7 @@ from api.types.objects import Node
 
 
 def role_now(node: Node) -> str:
-    """`manager` or `worker`: the wished role, but never worker while the node is a Raft member."""
+    """`manager` or `worker`: the requested role, but never worker while the node is a Raft member."""
     if node.manager_status is not None and node.manager_status.raft_id:
         return "manager"
     return node.spec.role or node.role

@@ -1,4 +1,4 @@
-"""Begins the replacement of the swarm's root, and ends it after every node has followed. Runs on the leader.
+"""Root CA rotation: starts it, and completes it once every node has a new certificate. Runs on the leader.
 
 All progress is in the store (ca/rotation.py), so a new leader goes on from there.
 """

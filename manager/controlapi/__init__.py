@@ -1,1 +1,1 @@
-"""The control API: validates users' wishes and writes them to the store; answers reads from the store."""
+"""The control API: validates users' requests and writes them to the store; answers reads from the store."""

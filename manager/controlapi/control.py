@@ -37,7 +37,7 @@ class Leader(Protocol):
     """The way to the leader, which may be this manager."""
 
     async def execute(self, operation: ops.Operation) -> Any:
-        """Run an operation on the leader and return its answer. Raises Unavailable without a leader."""
+        """Run an operation on the leader and return its response. Raises Unavailable without a leader."""
         ...
 
     async def read_barrier(self) -> None:
@@ -165,7 +165,7 @@ class Control:
         return [count_tasks(service, view.tasks_of_service(service.id)) for service in services]
 
     def next_run(self, service: Service) -> int | None:
-        """The time of a service's next run by the clock, ns; None without a timetable."""
+        """The time of a service's next run by the clock, ns; None without a cron schedule."""
         return next_run(service, self._store.clock.now_ns())
 
     def waiting(self, service: Service) -> list[Waiting]:

@@ -1,4 +1,4 @@
-"""Numbers of a service's tasks for `docker service ls`: running, wished, and completed. Pure."""
+"""Numbers of a service's tasks for `docker service ls`: running, requested, and completed. Pure."""
 
 from __future__ import annotations
 

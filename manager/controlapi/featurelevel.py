@@ -1,4 +1,4 @@
-"""The levels of a swarm's managers during an upgrade (`api.types.levels`). Pure."""
+"""The feature levels of a swarm's managers during an upgrade (`api.types.levels`). Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The operations on services, nodes and the swarm, each a single store transaction. Run on the leader.
 
-Each `_x` function gets the batch and the operation: it checks against the state, puts, and returns the answer.
+Each `_x` function gets the batch and the operation: it checks against the state, puts, and returns the response.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 
 class RaftMembers(Protocol):
-    """Raft's membership, in the eyes of changes of nodes."""
+    """Raft's membership, as seen by changes of nodes."""
 
     def safe_to_remove(self, raft_id: int) -> bool:
         """Whether a quorum of reachable members stays without this member."""
@@ -147,7 +147,7 @@ class Mutations:
             network = networks.find_network(batch.view, operation.ref)
             networks.check_unused(batch.view, network)
             if network.spec.ingress:
-                # A leader of the last release would make the ingress network anew.
+                # A leader of the last release would make the ingress network again.
                 check_level(batch.view, Need(1, "removal of the ingress network"), self._node_id)
                 batch.put(msgspec.structs.replace(_cluster(batch.view), ingress_removed=network.vni or 1))
             batch.delete(network)
@@ -257,7 +257,7 @@ def _given(role: str, given: str, present: str) -> str:
 
 
 def _rolled_back(view: View, service: Service, now: int) -> Service:
-    """The service with its previous spec. A job begins anew with this spec, at once: there is nothing to roll."""
+    """The service with its previous spec. A job begins again with this spec, at once: there is nothing to roll."""
     if service.previous_spec is None:
         raise InvalidArgument(f"service {service.id} does not have a previous spec")
     status = UpdateStatus(state=ROLLING_BACK, started_at=now, message="manually requested rollback")

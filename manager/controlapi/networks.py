@@ -125,7 +125,7 @@ def check_ingress(view: View, spec: ServiceSpec) -> None:
 
 
 def with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """The spec with its networks by id, all of them in the task template. The older place beside the template means the
+    """The spec with its networks by id, all of them in the task template. The older field beside the template means the
     same, but everything about tasks should be in a single place. Raises NotFound, Forbidden, InvalidArgument,
     NotSupported."""
     found: dict[str, NetworkAttachmentConfig] = {}

@@ -1,6 +1,7 @@
 """Secrets and configs: limits, users, and the operations on them. Run on the leader.
 
-Texts are dockerd's. Both kinds have the same life: only labels ever change, and payloads in use can't be removed.
+Texts are dockerd's. Both kinds have the same life: only labels ever change, and secrets and configs in use can't be
+removed.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ class DependencyMutations:
 
 
 def check(kind: Kind, spec: DependencySpec) -> None:
-    """Check a new payload. Raises InvalidArgument, never with any of the data."""
+    """Validate a new secret or config. Raises InvalidArgument, never with any of the data."""
     if not spec.name:
         raise InvalidArgument("name must be provided")
     if len(spec.name) > NAME_LENGTH_MAX or not _NAME.fullmatch(spec.name):
@@ -121,7 +122,7 @@ def find(view: View, kind: Kind, ref: str) -> Secret | Config:
 
 
 def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequence[Secret | Config]:
-    """Payloads with any of the given ids, names or prefixes of them, and with all given labels."""
+    """Secrets and configs with any of the given ids, names or prefixes of them, and with all given labels."""
     ids, names, prefixes = (filters.get(name, ()) for name in ("id", "names", "name"))
     wanted = [label.partition("=") for label in filters.get("label", ())]
 

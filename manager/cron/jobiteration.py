@@ -1,4 +1,4 @@
-"""When a job begins anew. Pure."""
+"""When a job starts a new iteration. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from manager.store.view import View
 def next_iteration(view: View, spec: ServiceSpec, before: Service | None, now: int) -> JobStatus | None:
     """A job's status after its creation or an update, which begin an iteration; None for other services.
 
-    A job with a timetable waits for its time, and only a change of `ForceUpdate` begins an iteration.
+    A job with a cron schedule waits for its time, and only a change of `ForceUpdate` begins an iteration.
 
     A global job is for the nodes present at its begin. So its begin is never earlier than the arrival of any of these
     nodes, whatever the leaders' clocks say.

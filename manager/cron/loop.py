@@ -1,5 +1,5 @@
-"""Begins the runs of services with a timetable. The decision and the new run are a single transaction, so no run begins
-twice, whoever leads."""
+"""Begins the runs of services with a cron schedule. The decision and the new run are a single transaction, so no run
+begins twice, whoever leads."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Services that run by the clock: when each is due. Pure.
+"""Cron schedules of services: when each is due. Pure.
 
 A run begins with a change of the service's `ForceUpdate`, so `docker service update --force` begins a run at any time.
-The last change of a service counts as its last run: a timetable holds from the moment at which it was set.
+The last change of a service counts as its last run: a cron schedule holds from the moment at which it was set.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def _ns(moment: datetime) -> int:
 
 
 def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
-    """None for a service without a timetable. Raises InvalidArgument naming the label."""
+    """None for a service without a cron schedule. Raises InvalidArgument naming the label."""
     if SCHEDULE in labels:
         words = {name: _choice(name, labels.get(name, "")) for name in _CHOICES}
         times, zone = _times(SCHEDULE, labels[SCHEDULE]), _zone(labels.get(ZONE, ""))
@@ -144,7 +144,7 @@ def of_labels(labels: Mapping[str, str]) -> CronSchedule | None:
 
 
 def next_run(service: Service, now: int) -> int | None:
-    """ns; None without a timetable."""
+    """ns; None without a cron schedule."""
     table = of_labels(service.spec.labels)
     return table.next(max(now, service.meta.updated_at)) if table is not None else None
 

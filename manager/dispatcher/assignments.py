@@ -28,7 +28,7 @@ def _order(task: Task) -> Task:
 
 
 def difference(sent: Mapping[str, Task], now: Mapping[str, Task]) -> tuple[list[Task], list[str]]:
-    """(tasks to update, ids to remove), from the sent state to the wished state."""
+    """(tasks to update, ids to remove), from the sent state to the requested state."""
     update = [task for task_id, task in now.items() if task_id not in sent or not same_order(sent[task_id], task)]
     remove = [task_id for task_id in sent if task_id not in now]
     return update, remove

@@ -91,8 +91,8 @@ class AssignmentSet:
         return messages
 
     def _new_dependencies(self, view: View) -> tuple[list[Dependency], list[str]]:
-        """The secrets and configs needed by the node's tasks and missing on the node, and the ids of payloads no longer
-        needed. They count as sent from here on."""
+        """The secrets and configs needed by the node's tasks and missing on the node, and the ids of secrets and
+        configs no longer needed. They count as sent from here on."""
         now = needed(self._tasks.values(), view)
         changes = payload_difference(self._dependencies, now)
         self._dependencies = frozenset(now)

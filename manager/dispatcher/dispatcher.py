@@ -139,11 +139,11 @@ class Dispatcher:
         return {node_id: ahead_s for node_id, ahead_s in reported.items() if ahead_s is not None}
 
     def usages(self) -> Usages:
-        """The use of connected nodes' hosts."""
+        """The resource usage of connected nodes' hosts."""
         return {session.node_id: session.use for session in self._sessions.all() if session.use is not None}
 
     def measure(self, service_ids: Collection[str]) -> None:
-        """From now on, have nodes tell the use of these services' tasks, and of no others."""
+        """From now on, have nodes report the usage of these services' tasks, and of no others."""
         self._measured = frozenset(service_ids)
 
     def task_usage(self) -> dict[str, TaskUsage]:
@@ -305,8 +305,8 @@ class Dispatcher:
         await self._store.update(Component.DISPATCHER, change)
 
     async def _watch(self, changes: Watch) -> None:
-        """Wake the streams concerned by a change. This also keeps `_network_state` in step with the store while no stream
-        looks."""
+        """Wake the streams concerned by a change. This also keeps `_network_state` in step with the store while no
+        stream looks."""
         while True:
             self._take_in(await changes.next())
 
@@ -405,7 +405,7 @@ class Dispatcher:
 
 
 def concerned(changes: Iterable[Change]) -> set[str]:
-    """The nodes with possible news: changed nodes, and the old and new nodes of changed tasks and guests."""
+    """The nodes with possible news: changed nodes, and the old and new nodes of changed tasks and attachments."""
     found = {change.id for change in changes if change.table == "nodes"}
     for change in changes:
         if change.table == "tasks":

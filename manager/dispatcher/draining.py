@@ -1,4 +1,4 @@
-"""Delayed orders to stop: a task stops only after no node sends it new connections any more.
+"""Connection draining: a task stops only after no node sends it new connections any more.
 
 A node's stream looks at the store, sends changes, and the node acknowledges the index once its kernel is up to date.
 The order to stop a serving task is held back until every node has acknowledged the change that took the task out of its
@@ -27,7 +27,7 @@ SETTLE_S = 5.0
 """Nodes find a new leader sooner (worker/agent/limits.py: attempts come a second apart at most)."""
 LINGER_S = 0.2
 """Delay of the order after every node has the change. A last packet to the task may be on its way for tens of
-milliseconds on overloaded processors."""
+milliseconds on overloaded CPUs."""
 POLL_S = 0.03
 """How often a held order is looked at again."""
 
@@ -48,7 +48,7 @@ class Progress(msgspec.Struct):
 
 
 class Draining:
-    """The streams of this term as leader, by node, and the orders that wait for them."""
+    """The streams of this term as leader, by node, and the stop requests that wait for them."""
 
     def __init__(self, begun_s: float) -> None:
         """`begun_s`: the begin of this term as leader."""

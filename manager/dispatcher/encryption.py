@@ -1,7 +1,8 @@
 """The keys for the nodes on an encrypted network. Pure.
 
-Every node makes its own secrets and tells the managers (docs/adr/0008). A node gets only the keys of packets to itself,
-derived from the others' secrets. So it can read no packets to other nodes, and a removed node's knowledge is of no use.
+Every node makes its own secrets and reports them to the managers (docs/adr/0008). A node gets only the keys of packets
+to itself, derived from the others' secrets. So it can read no packets to other nodes, and a removed node's knowledge is
+of no use.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ def keys_of(node: Node | None) -> list[SendingKey]:
 
 
 def may_hear(node: Node) -> bool:
-    """Whether a node can be told of encrypted networks: an older version would send in clear."""
+    """Whether a node can be sent encrypted networks: an older version would send in clear."""
     return node.description is not None and node.description.encryption is not None
 
 
 def with_keys(overlay: Overlay, node: Node, others: Iterable[tuple[str, Node]], addresses: Collection[str]) -> Overlay:
-    """An encrypted network in the eyes of `node`.
+    """An encrypted network as seen by `node`.
 
     Args:
         others: all nodes with their underlay addresses.

@@ -44,8 +44,8 @@ class _Order(msgspec.Struct):
 
 
 class Subscription:
-    """A reader's subscription. `nodes` are the asked nodes, each with its deadline for a first answer; None after this
-    answer."""
+    """A reader's subscription. `nodes` are the asked nodes, each with its deadline for a first response; None after
+    this answer."""
 
     def __init__(self, wanted: LogsWanted) -> None:
         self.id = swarm_id()
@@ -92,7 +92,7 @@ class Subscription:
         return task.id == wanted.task_id if wanted.task_id else task.service_id == wanted.service_id
 
     def order(self, session: Session, view: View) -> LogsOrder | None:
-        """The order for a node in this session. In its next session the node goes on from its last place."""
+        """The order for a node in this session. In its next session the node goes on from its last cursor."""
         if session.node_id not in self.nodes:
             return None
         known = self._requests.get(session.node_id)
@@ -232,7 +232,7 @@ class LogBroker:
         return LogsTaken()
 
     def requests(self, session: Session) -> list[LogsOrder]:
-        """The node's present orders."""
+        """The node's current log requests."""
         found = (subscription.order(session, self._store.view()) for subscription in self._subscriptions.values())
         return [order for order in found if order is not None]
 

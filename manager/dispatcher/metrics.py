@@ -1,4 +1,4 @@
-"""Figures of a dispatcher's work."""
+"""Metrics of a dispatcher's work."""
 
 from __future__ import annotations
 

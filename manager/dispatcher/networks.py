@@ -2,7 +2,7 @@
 
 `NetworkState` holds an `OverlayService` for each service and network. A node hears of its tasks' networks, and of the
 ingress network once any port is published. Nodes share the values, so the difference between a node's present and its
-wished state is a comparison of identities.
+requested state is a comparison of identities.
 
 Invariant: after `refresh`, the result of `wanted` depends only on the objects named by `needs`.
 """
@@ -51,7 +51,7 @@ class NodeNetworks(msgspec.Struct):
 
 
 class NodeInputs(NamedTuple):
-    """The sources of a node's networks: the truth's version, the node itself, the networks of its tasks."""
+    """The sources of a node's networks: the network state's version, the node itself, the networks of its tasks."""
 
     version: int
     node: Node | None
@@ -114,8 +114,8 @@ class NetworkState:
         return set()
 
     def _moves_ingress_endpoint(self, change: Change) -> bool:
-        """Whether other nodes hear of the change. Without published ports nobody hears of gates, and a thousand nodes
-        join without waking each other."""
+        """Whether other nodes hear of the change. Without published ports nobody hears of ingress sandboxes, and a
+        thousand nodes join without waking each other."""
         before, after = _ingress_endpoints_of(change.old), _ingress_endpoints_of(change.new)
         return before != after and any(self._by_network.get(attachment.network_id) for _, attachment in before + after)
 
@@ -210,8 +210,8 @@ def _serving(task: Task) -> bool:
 
 
 def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
-    """A service in the eyes of each of its networks. A removed service stays while its tasks are on nodes, without
-    address, ports and names: packets of open connections still find their way."""
+    """A service as seen by each of its networks. A removed service stays while its tasks are on nodes, without address,
+    ports and names: packets of open connections still find their way."""
     service = view.get(Service, service_id)
     tasks = [task for task in view.tasks_of_service(service_id) if on_node(task) and task.networks]
     vips: dict[str, str] = {}
@@ -260,7 +260,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
 
 
 def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
-    """A user's own container in the eyes of its network."""
+    """A standalone container as seen by its network."""
     node, network = view.get(Node, attachment.node_id), view.get(SwarmNetwork, attachment.network_id)
     if node is None:
         return {}
@@ -332,7 +332,7 @@ def _ports(service: Service) -> list[OverlayPort]:
 
 
 def overlay(network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int = 0) -> Overlay:
-    """A network in the eyes of this node. `port`: between nodes."""
+    """A network as seen by this node. `port`: between nodes."""
     options = network.spec.driver_configuration.options
     six = network.pool6
     return Overlay(

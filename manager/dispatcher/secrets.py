@@ -1,6 +1,6 @@
 """The secrets and configs for a node: those needed at its tasks' starts, for as long as these may start. Pure.
 
-A payload never changes, so a node gets each once.
+A secret or config never changes, so a node gets each once.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from manager.store.view import View
 
 
 def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
-    """By id, without payloads removed from the swarm: a task with such a payload fails."""
+    """By id, without secrets and configs removed from the swarm: a task with such a dependency fails."""
     found: dict[str, Dependency] = {}
     for task in tasks:
         container = task.spec.container_spec
@@ -34,7 +34,7 @@ def _add(found: dict[str, Dependency], dependency: Dependency | None) -> None:
 
 
 def difference(sent: Iterable[str], now: Mapping[str, Dependency]) -> tuple[list[Dependency], list[str]]:
-    """(payloads to send, ids to remove). Nodes have no use for labels."""
+    """(secrets and configs to send, ids to remove). Nodes have no use for labels."""
     update = [
         Dependency(
             id=key, spec=DependencySpec(name=each.spec.name, data=each.spec.data, templating=each.spec.templating)

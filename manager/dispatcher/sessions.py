@@ -27,9 +27,9 @@ class Session:
         self.clock_ahead_s: float | None = None
         """The lead of the node's clock over ours, less its last heartbeat's time on the way. None: unknown."""
         self.use: NodeUsage | None = None
-        """The use of the node's host, from its last heartbeat with figures."""
+        """The resource usage of the node's host, from its last heartbeat with metrics."""
         self.tasks: dict[str, TaskUsage] = {}
-        """The use of the node's tasks that are measured."""
+        """The resource usage of the node's tasks that are measured."""
         self._signals: set[Wakeup] = set()
 
     def end(self, reason: errors.ShoalError) -> None:
@@ -70,7 +70,7 @@ class Sessions:
         return session if session is not None and session.connected else None
 
     def require(self, node_id: str, session_id: str) -> Session:
-        """The node's present session. Raises NotFound for any other id: the node must register anew."""
+        """The node's present session. Raises NotFound for any other id: the node must register again."""
         session = self._by_node.get(node_id)
         if session is None or session.id != session_id or session.ended is not None:
             raise errors.NotFound("invalid session")

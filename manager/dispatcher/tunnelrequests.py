@@ -1,5 +1,5 @@
-"""Orders to nodes to call a manager, for a client on his way to a container there. Orders go with the next message of
-the node's session, and are forgotten soon after."""
+"""Requests to nodes to open a tunnel to a manager, for a client that wants to reach a container there. Requests go with
+the next message of the node's session, and are forgotten soon after."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ KEPT_S = 15.0
 
 
 class TunnelRequests:
-    """The orders of this manager's term as leader."""
+    """The tunnel requests of this manager's term as leader."""
 
     def __init__(self, sessions: Sessions, wake: Callable[[Iterable[str]], None], now: Callable[[], float]) -> None:
         """`wake`: have these nodes' session messages looked at again."""

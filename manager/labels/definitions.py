@@ -1,4 +1,5 @@
-"""Labels for wishes without a field in the API. Pure. Read by the loops, checked by the control API."""
+"""Names and values of the labels for features without a field in the API. Pure. Read by the loops, checked by the
+control API."""
 
 from __future__ import annotations
 
@@ -20,8 +21,8 @@ PROXY: Final = "proxy"
 
 
 FOLLOW: Final = "shoal.follow"
-"""On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or the
-name of the replaced payload."""
+"""On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or
+the name of the replaced secret or config."""
 
 
 VOLUMES: Final = "shoal.volumes"

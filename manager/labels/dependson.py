@@ -1,4 +1,4 @@
-"""Services that start after others. Pure."""
+"""Start order: services that depend on others (`shoal.after`). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The labels by which services have what Docker's API has no field for. Pure.
+"""Validates the `shoal.*` labels of a service. Pure.
 
 Each has a module that reads it. An entry here has it checked when a service is created or updated.
 """

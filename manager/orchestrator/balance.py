@@ -31,7 +31,7 @@ from manager.spec.updatestatus import OVER
 
 MINUTE_NS: Final = 60 * NS
 FAILED_LATELY_NS: Final = 5 * MINUTE_NS
-"""A node with such a recent failure of the service's task is no place to move to."""
+"""A node with such a recent failure of the service's task is not a target for a move."""
 LOST: Final = "the container ended while the daemon was away"
 """The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py). Such an error says
 nothing of how tasks fare on that node."""
@@ -77,14 +77,14 @@ def moving(tasks: Iterable[Task]) -> bool:
 
 
 def allowed_at(own: Iterable[Task], moves: int, now: int) -> int:
-    """The first time with room for a move in the budget, ns: `now` or later. `own` are the service's tasks, `moves` its
+    """The first time at which the budget allows a move, ns: `now` or later. `own` are the service's tasks, `moves` its
     budget."""
     lately = sorted(t.meta.created_at for t in own if t.moved_from and t.meta.created_at > now - MINUTE_NS)
     return now if len(lately) < moves else lately[-moves] + MINUTE_NS
 
 
 def is_steady(service: Service, own: Sequence[Task]) -> bool:
-    """Whether all slots of the service run as wished, so any of them can be spared for a moment."""
+    """Whether all slots of the service run as requested, so any of them can be spared for a moment."""
     update = service.update_status
     if not _movable(service) or (update is not None and update.state not in OVER):
         return False

@@ -1,8 +1,8 @@
 """Jobs: services whose tasks run to their end. Pure.
 
-A replicated job has a slot for each wished completion; slots begin in order, and at most `MaxConcurrent` tasks run at a
-time. A global job has a slot for each node present at its begin. Within a slot the restart policy decides as for any
-other service. A slot is done once its newest task has completed: a task replaced by another (its node was lost, or
+A replicated job has a slot for each requested completion; slots begin in order, and at most `MaxConcurrent` tasks run
+at a time. A global job has a slot for each node present at its begin. Within a slot the restart policy decides as for
+any other service. A slot is done once its newest task has completed: a task replaced by another (its node was lost, or
 drained) counts for nothing, whatever its end.
 
 Each update of the service begins a new iteration, in which a slot waits until its earlier task has stopped.
@@ -24,7 +24,7 @@ def plan_job(context: Context, tasks: Sequence[Task]) -> list[SlotPlan]:
     """The present plan, slot by slot."""
     job = context.service.job
     assert job is not None, "the control API writes it with the service"
-    if not job.started_at:  # it waits for the first time of its timetable
+    if not job.started_at:  # it waits for the first time of its cron schedule
         return []
     present = [task for task in tasks if task.job_iteration == job.iteration]
     past = [task for task in tasks if task.job_iteration != job.iteration]
@@ -56,7 +56,7 @@ def _key(task: Task) -> str:
 
 def _over(context: Context, task: Task, replicated: ReplicatedJob | None) -> SlotPlan:
     """A task of an earlier iteration. As with dockerd, an ended task of a replicated job stays in the history of its
-    slot, and all others go. With a timetable all stay: users look for runs that were replaced."""
+    slot, and all others go. With a cron schedule all stay: users look for runs that were replaced."""
     scheduled = cron.of_labels(context.service.spec.labels) is not None
     if replicated is not None:
         remembered = task.slot <= (replicated.total_completions or 0)

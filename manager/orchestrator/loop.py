@@ -1,6 +1,6 @@
 """The orchestrator's shell: keeps a set of services to look at, plans each, commits in batches.
 
-A service is looked at after a change of itself, its tasks or its nodes, and at the time wished by its last plan.
+A service is looked at after a change of itself, its tasks or its nodes, and at the time requested by its last plan.
 """
 
 from __future__ import annotations

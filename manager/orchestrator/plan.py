@@ -98,7 +98,7 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
 
 
 def replicas_of(service: Service) -> int:
-    """Wished number of slots; 1 without a number in the spec."""
+    """Requested number of slots; 1 without a number in the spec."""
     replicated = service.spec.mode.replicated
     return 1 if replicated is None or replicated.replicas is None else replicated.replicas
 

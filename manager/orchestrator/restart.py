@@ -17,7 +17,7 @@ from base.clock import NS
 STOP_WAIT_NS: Final = 60 * NS
 """A successor waits no longer for the end of an earlier task: a long grace period must not leave its slot empty."""
 SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
-"""Ended without being told to."""
+"""Ended without a request to stop."""
 
 
 def policy_of(task: Task) -> RestartPolicy:
@@ -25,7 +25,7 @@ def policy_of(task: Task) -> RestartPolicy:
 
 
 def runs_once(task: Task) -> bool:
-    """Whether nothing may follow the task, whatever ends it: a migration must not begin anew because its node was
+    """Whether nothing may follow the task, whatever ends it: a migration must not begin again because its node was
     drained. Jobs do their work at least once."""
     return policy_of(task).condition == "none" and task.job_iteration is None
 

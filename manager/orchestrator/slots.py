@@ -82,7 +82,7 @@ def slots_of(tasks: Sequence[Task]) -> dict[str, Slot]:
 def is_dirty(task: Task, service: Service) -> bool:
     """Whether the task differs from the service's present spec. For a wanted task, only ports published by its own
     container count: all others are the routing mesh's, which only needs the task to be on the ingress network. A slot
-    that has given up is tried anew after any change of ports."""
+    that has given up is tried again after any change of ports."""
     if task.spec_version != service.spec_version and not specs_equal(task.spec, service.spec.task_template):
         return True
     if task.endpoint is None:
@@ -207,7 +207,7 @@ def make_task(context: Context, slot: Slot) -> Task:
 
 
 def _home(service: Service, last: Task | None) -> str:
-    """The node to which the slot's next task returns; "" without such a wish, or before the first task has run."""
+    """The node to which the slot's next task returns; "" without that label, or before the first task has run."""
     if last is None or VOLUMES not in service.spec.labels:
         return ""
     return last.node_id if last.status.ran_at else last.home
@@ -228,7 +228,7 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
     """Bring a slot a step nearer to a single running task of the present spec.
 
     Args:
-        may_update: the updater has room to replace a task of an older spec here.
+        may_update: the updater may replace a task of an older spec here.
         may_create: false if the slot shall stay empty after its task's end (a node unfit for a global service).
     """
     plan = SlotPlan()

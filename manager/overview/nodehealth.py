@@ -1,4 +1,4 @@
-"""Facts that the log does not have: unreachable managers, the use of the nodes' hosts, and the latest losses of nodes.
+"""Node health that is not in the Raft log: unreachable managers, the resource usage of hosts, and when nodes went down.
 
 For the first two, each manager asks the leader, which may be itself.
 """
@@ -74,7 +74,7 @@ class NodeHealth:
             await changed.wait()
 
     async def usages(self) -> ops.Usages:
-        """The use of all reporting nodes. Empty from a leader of an older release, and without a leader."""
+        """The resource usage of all reporting nodes. Empty from a leader of an older release, and without a leader."""
         try:
             found: ops.Usages = await self._execute(ops.GetUsage())
         except ShoalError:

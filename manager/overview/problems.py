@@ -1,6 +1,6 @@
-"""What is wrong with a swarm, in short sentences: the same for the live page, `shoald doctor` and metrics. Pure.
+"""The problems of a swarm, in short sentences: the same for the web UI, `shoald doctor` and metrics. Pure.
 
-Whatever only takes its time is no trouble: a start, a download of an image, a step of an update.
+Whatever only takes its time is no problem: a start, a download of an image, a step of an update.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ TOLERANCE_NS: Final = 20 * NS
 LONG_NS: Final = 10 * 60 * NS
 """For what may take long: an image's download, a first health check, a restart delay."""
 DOWNS: Final = 3
-"""A node that was lost so often within `DOWNS_NS` is unsteady."""
+"""A node that was lost so often within `DOWNS_NS` is flaky."""
 DOWNS_NS: Final = 30 * 60 * NS
 REJOINED_NS: Final = 60 * 60 * NS
 """For this long, a manager that had to give up its log is reported."""
@@ -49,7 +49,7 @@ class Split(msgspec.Struct, frozen=True):
 
 
 class Observations(msgspec.Struct, frozen=True):
-    """What the store does not tell."""
+    """What the store does not contain."""
 
     leader: str
     """The leading manager's node; "" without a leader."""
@@ -62,7 +62,7 @@ class Observations(msgspec.Struct, frozen=True):
 
 
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
-    """The troubles of the swarm, of all its nodes, and of `services`; the worst first."""
+    """The problems of the swarm, of all its nodes, and of `services`; the worst first."""
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
@@ -283,7 +283,7 @@ def with_reason(view: View, task: Task, now: int) -> Task:
 
 
 def is_sound(view: View, service: Service) -> bool:
-    """Whether no trouble can arise from a service before its next change."""
+    """Whether no problem can arise from a service before its next change."""
     tasks = view.tasks_of_service(service.id)
     paused = service.update_status is not None and service.update_status.state in PAUSED
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
@@ -343,7 +343,7 @@ def _end(last: Task | None) -> str:
 def _is_late(task: Task, entry: Waiting, now: int) -> bool:
     if task.status.state.terminal:  # given up
         return True
-    if task.status.err.startswith(WAITING):  # that service has its own troubles
+    if task.status.err.startswith(WAITING):  # that service has its own problems
         return now - entry.since > LONG_NS
     if task.status.state is TaskState.PENDING and task.status.err:  # no node takes the task
         return True

@@ -1,4 +1,4 @@
-"""The objects in the picture of a swarm (`manager/overview/watch.py`). Pure."""
+"""The summaries of objects in the overview of a swarm (`manager/overview/watch.py`). Pure."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def usage_summary(node_id: str, usage: NodeUsage) -> UsageSummary:
 
 
 def service_summary(view: View, service: Service) -> ServiceSummary:
-    """`view`: has the service's tasks, which tell the progress of an update."""
+    """`view`: has the service's tasks, which show the progress of an update."""
     spec, mode, status = service.spec, service.spec.mode, service.update_status
     now = progress(service, view.tasks_of_service(service.id)) if status is not None else None
     wanted = reservations_of(spec.task_template)

@@ -1,8 +1,8 @@
-"""The swarm at a glance, for all readers: first the whole, then the changes, a few times a second.
+"""List and watch for the overview of a swarm: first all objects, then the changes, a few times a second.
 
 One loop reads the store and encodes each message once, for any number of readers; without readers the loop sleeps.
-Messages are handed out in the order of their making, each from the store's state at the time. So the last message about
-an object is right, and a reader just replaces the object.
+Messages are delivered in the order of their creation, each from the store's state at the time. So the last message
+about an object is right, and a reader just replaces the object.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ from manager.store.store import Store
 from manager.store.watch import Changes
 
 PAUSE_S = 0.25
-"""Changes within this time are told together."""
+"""Changes within this time are sent together."""
 LOOK_S = 1.0
 """The period for facts without a change in the store: the leader, silent managers, the progress of updates."""
 USAGE_S = 5.0
-"""The period in which nodes tell their use."""
+"""The period in which nodes report their usage."""
 TASKS_AT_ONCE = 2000
 SERVICES_AT_ONCE = 100
 BEHIND_BYTES = 64 * 1024 * 1024
-"""A reader with more unread messages begins anew."""
+"""A reader with more unread messages begins again."""
 
 _encode = msgspec.json.Encoder().encode
 T = TypeVar("T")
@@ -59,13 +59,13 @@ class OverviewWatch:
         self._node_health = node_health
         self._split = split
         self._usages: Usages = {}
-        """As last told."""
+        """As last sent."""
         self._suspects: set[str] = set()
-        """Services that have a trouble, or may get one by the mere passing of time."""
+        """Services that have a problem, or may get one by the mere passing of time."""
         self._problems: list[Problem] | None = None
-        """As last told."""
+        """As last sent."""
         self._about = OverviewMessage()
-        """Leader and silent managers, as last told."""
+        """Leader and unreachable managers, as last sent."""
         self._moved: set[str] = set()
         """Services with changed tasks, since the last word on the progress of updates."""
         self._progress_emitted = 0.0
@@ -153,7 +153,7 @@ class OverviewWatch:
         return judge(view, view.all(Service), self._observations(usages), self._store.clock.now_ns())
 
     async def judge(self) -> list[Problem]:
-        """As `troubles`, with the use of hosts from the leader."""
+        """As `problems`, with the usage of hosts from the leader."""
         return self.problems(await self._node_health.usages())
 
     def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
@@ -180,7 +180,7 @@ class OverviewWatch:
             await asyncio.sleep(PAUSE_S)
 
     async def _measure(self) -> None:
-        """The use of the nodes' hosts: asked for only while somebody reads."""
+        """The resource usage of the nodes' hosts: requested only while somebody reads."""
         while True:
             found = await self._node_health.usages()
             news = [
@@ -196,7 +196,7 @@ class OverviewWatch:
         return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
 
     async def _begin(self, readers: Sequence[_Reader]) -> None:
-        """The whole picture, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""
+        """The whole overview, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""
         view = self._store.view()
         tasks = [task for task in view.all(Task) if is_shown(task)]
         first = OverviewMessage(
@@ -243,7 +243,7 @@ class _Reader:
         self._woken.set()
 
     def forget(self) -> None:
-        """The reader will be told everything anew."""
+        """The reader will be sent everything again."""
         self.begun = False
         self._messages.clear()
         self._bytes = 0

@@ -48,12 +48,12 @@ class Decision(msgspec.Struct, frozen=True):
 
 
 def decide(pending: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task], now: int = 0) -> list[Decision]:
-    """Place the pending tasks.
+    """Schedule the pending tasks.
 
     Args:
         pending: tasks in PENDING that shall run. A task with a node id (of a global service) is only checked.
-        placed: tasks with a node. A task that is over or shall end takes no room, but keeps ports and generic resources
-            until the end.
+        placed: tasks with a node. A task that is over or shall end takes no space, but keeps ports and generic
+            resources until the end.
         now: ns; recent failures before this time count against a node.
     """
     infos = {node.id: _info(node) for node in nodes}
@@ -95,7 +95,7 @@ def _groups(pending: Sequence[Task]) -> list[list[Task]]:
 
 
 def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) -> list[Decision]:
-    """Place equal tasks."""
+    """Schedule equal tasks."""
     first = group[0]
     candidates = list(infos.values())
     pinned = ""
@@ -149,7 +149,7 @@ class _Checks:
         return True
 
     def reason(self) -> str:
-        """For a task that can't run. A global service's task has a node: only what that node lacks is told."""
+        """For a task that can't run. A global service's task has a node: only what that node lacks is reported."""
         most_first = sorted(zip(PIPELINE, self._refused, strict=True), key=lambda each: -each[1])
         parts = "; ".join(stage.explain(count) for stage, count in most_first if count)
         if self._chosen:
@@ -194,7 +194,7 @@ class _Sites:
             heapq.heapify(heap)
 
     def best(self) -> NodeInfo | None:
-        """The node for the next task. Nodes without room for another task of the group are dropped."""
+        """The node for the next task. Nodes without capacity for another task of the group are dropped."""
         while self._heaps:
             self._best = min(self._heaps, key=self._site_rank)
             heap = self._heaps[self._best]

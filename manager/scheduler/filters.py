@@ -21,7 +21,7 @@ Port = tuple[str, int]
 
 
 def host_ports(task: Task) -> tuple[Port, ...]:
-    """A task's wished ports of its node, without ports chosen by the node itself."""
+    """A task's requested ports of its node, without ports chosen by the node itself."""
     return tuple((port.protocol, port.published_port) for port in task.host_ports if port.published_port)
 
 
@@ -113,7 +113,7 @@ def _plugins(task: Task) -> Callable[[NodeInfo], bool]:
 
     def check(info: NodeInfo) -> bool:
         there = info.node.description.engine.plugins if info.node.description is not None else []
-        kinds = {"Volume", *(kind for kind, _ in there)}  # an older node tells of no log drivers
+        kinds = {"Volume", *(kind for kind, _ in there)}  # an older node reports no log drivers
         return all(
             kind not in kinds or (kind, name) in there or (kind, f"{name}:latest") in there for kind, name in wanted
         )

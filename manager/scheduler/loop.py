@@ -41,7 +41,7 @@ class Scheduler:
                     await self.schedule()
 
     async def schedule(self) -> None:
-        """Place all pending tasks, decided together; large backlogs are committed in several transactions."""
+        """Schedule all pending tasks, decided together; large backlogs are committed in several transactions."""
         stale = True
         while stale:
             stale = False
@@ -68,7 +68,7 @@ class Scheduler:
 
 def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
     """Write as many decisions as fit into a transaction. True if another change overtook some of them: they have to be
-    made anew."""
+    made again."""
     stale = False
     while left and not batch.full:
         decision = left.popleft()

@@ -1,6 +1,6 @@
 """Placement constraints, `node.labels.zone == a`, and labels to spread over: their syntax, and the nodes' values. Pure.
 
-Used by the control API (syntax), the orchestrator (tasks in the wrong place) and the scheduler.
+Used by the control API (syntax), the orchestrator (tasks on the wrong node) and the scheduler.
 """
 
 from __future__ import annotations

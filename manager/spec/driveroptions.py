@@ -16,7 +16,7 @@ VNI_MAX: Final = 2**24 - 1
 
 def inner_mtu(spec: NetworkSpec) -> int:
     """The MTU of the containers' links. The option names that of the network between the hosts, as with dockerd; the
-    headers of VXLAN and ESP need room there. ESP pads to four bytes."""
+    headers of VXLAN and ESP need space there. ESP pads to four bytes."""
     options = spec.driver_configuration.options
     mtu = int(options.get(OPTION_MTU, BETWEEN_HOSTS)) - VXLAN_BYTES
     return (mtu - OVERHEAD_BYTES) // 4 * 4 if is_requested(options) else mtu

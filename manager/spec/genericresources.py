@@ -39,7 +39,7 @@ class GenericResourcePool:
         return left
 
     def choose(self, wanted: Iterable[GenericResource]) -> list[GenericResource]:
-        """Resources for a task's wishes, which must be available; `take` still has to follow."""
+        """Resources for a task's reservations, which must be available; `take` still has to follow."""
         wanted = list(wanted)
         found = [each for each in wanted if each.named_resource_spec is not None]
         free = self._without(wanted) or {}

@@ -1,4 +1,4 @@
-"""IPv6 on networks of the swarm: possible wishes, a network's subnet, and the addresses. Pure.
+"""IPv6 on networks of the swarm: validation, a network's subnet, and the addresses. Pure.
 
 There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.wire.ipam.paired`), has the
 same holder, and is free again together with it.
@@ -24,17 +24,17 @@ MTU_MIN = 1280
 
 
 def four(spec: NetworkSpec) -> list[IPAMPool]:
-    """The wishes for IPv4."""
+    """The requested IPv4 pools."""
     return [pool for pool in spec.ipam_options.configs if ":" not in pool.subnet]
 
 
 def six(spec: NetworkSpec) -> list[IPAMPool]:
-    """The wishes for IPv6."""
+    """The requested IPv6 pools."""
     return [pool for pool in spec.ipam_options.configs if ":" in pool.subnet]
 
 
 def check(spec: NetworkSpec) -> None:
-    """Raises InvalidArgument, NotSupported for impossible wishes."""
+    """Raises InvalidArgument, NotSupported for impossible requests."""
     requests = six(spec)
     if not spec.ipv6:
         if requests:

@@ -27,7 +27,7 @@ def _written_out(task: TaskSpec) -> TaskSpec:
 
 
 def _mount(mount: Mount) -> Mount:
-    """Clients of later versions are not told of the consistency, and are told the propagation in any case."""
+    """Clients of later versions are not shown the consistency, and are shown the propagation in any case."""
     options = mount.bind_options or BindOptions()
     options = replace(options, propagation=options.propagation or "rprivate")
     return replace(mount, consistency="", bind_options=options)

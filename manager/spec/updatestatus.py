@@ -1,4 +1,4 @@
-"""The words of `UpdateStatus` for a service's update, and the rules in force. Pure."""
+"""The states of `UpdateStatus`, and the update config that applies in each. Pure."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The state machine behind the log: tables with indexes, changed by whole transactions only.
 
-Pure: `apply` is a function of the state and the transaction, so every manager comes to the same answer, also when the
-answer is a refusal. A refused transaction changes nothing.
+Pure: `apply` is a function of the state and the transaction, so every manager comes to the same response, also when the
+response is a refusal. A refused transaction changes nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The future state, with all proposals of this leader applied: the base of the next transaction's decisions.
+"""The pending view: the store with all proposals of this leader applied, on which the next transaction is based.
 
 Invariant: this state is right as long as no proposal is lost. Raft loses all proposals after a lost one with it, so no
 decision on a state that never came to be is ever committed.

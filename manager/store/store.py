@@ -2,8 +2,8 @@
 
 Order of a write: decide on the state after all earlier writes → propose → committed on a majority → applied → the
 caller goes on. Transactions don't wait for each other: a transaction is decided while others are on their way (see
-pending.py), each is a log entry of its own, and Raft takes them along together. Nobody may be told of a state that never
-came to be. So a transaction decided on unfinished ones has its outcome only after theirs.
+pending.py), each is a log entry of its own, and Raft takes them along together. Nobody may see a state that was never
+committed. So a transaction decided on unfinished ones has its outcome only after theirs.
 """
 
 from __future__ import annotations

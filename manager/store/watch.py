@@ -17,7 +17,7 @@ QUEUE_CHANGES_MAX = 16_384
 
 
 class Changes(msgspec.Struct, frozen=True):
-    """The changes since the last look. With `rescan` they are incomplete: read the tables anew."""
+    """The changes since the last look. With `rescan` they are incomplete: read the tables again."""
 
     changes: Sequence[Change]
     rescan: bool

@@ -45,7 +45,7 @@ class Follower:
 
     def _ask_whether_removed(self) -> None:
         """A member without a vote does not campaign. But the member may have missed its own removal, and a former
-        member that asks for votes is told of the removal."""
+        member that asks for votes is notified of the removal."""
         raft = self._raft
         ends = {"last_index": raft.log.last, "last_term": raft.log.last_term}
         for peer in raft.membership.voters:

@@ -1,4 +1,4 @@
-"""The replicated log in the eyes of a member: a snapshot, the entries after a base, and three marks.
+"""The replicated log as seen by a member: a snapshot, the entries after a base, and three indexes.
 
 Invariants: base <= snapshot.index <= commit <= last; handed <= commit; nothing at or below commit is ever cut off;
 memberships follow appends and cuts in step. `stable` is the last index known to be on disk.
@@ -184,7 +184,7 @@ class RaftLog:
         self.stable = max(self.stable, self._taken)
 
     def take_committed(self, limit: int) -> tuple[Entry, ...]:
-        """Committed entries not handed out yet, at most `limit`."""
+        """Committed entries not returned to the caller yet, at most `limit`."""
         start = self.secret_paths - self._base
         entries = tuple(self._entries[start : min(self.commit - self._base, start + limit)])
         self.secret_paths += len(entries)

@@ -126,7 +126,7 @@ class ReadIndexReply(_Message, frozen=True, kw_only=True, tag="read_index_reply"
 
 
 class Removed(_Message, frozen=True, kw_only=True, tag="removed"):
-    """You were removed from the group: the answer to a campaign of a former member."""
+    """You were removed from the group: the response to a campaign of a former member."""
 
     forced: bool = False
     """By the sender alone (raft/recovery.py). Older releases don't say so."""

@@ -1,4 +1,4 @@
-"""A peer's progress in the eyes of its leader, and the present limit for messages to this peer.
+"""A peer's progress as seen by its leader, and the present limit for messages to this peer.
 
 PROBE: a single Append at a time until the match is found. REPLICATE: optimistic, up to `inflight_max` on the way.
 SNAPSHOT: only heartbeats until the snapshot is acknowledged, reported or given up. Invariant: match < next, and match
@@ -86,7 +86,7 @@ class Progress:
         return news
 
     def rejected(self, index: int, may_match: int) -> bool:
-        """The peer has no match at `index`; try after `may_match`. False for an old answer."""
+        """The peer has no match at `index`; try after `may_match`. False for an old response."""
         if 0 < index <= self.match and self.denying is None:
             self.denying = 0
         if self.flow is Flow.SNAPSHOT or index <= self.match:

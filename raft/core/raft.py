@@ -4,7 +4,7 @@ A role (follower.py, candidate.py, leader.py) is an object with `tick()` and `st
 the object, so nothing of an old role can be left behind. The rules about terms and votes are here: they hold in every
 role.
 
-Invariants (thesis §3): the term never goes back; a member has a single vote a term; both are handed out for persistence
+Invariants (thesis §3): the term never goes back; a member has a single vote a term; both are returned for persistence
 before any message that follows from them. A leader whose term is on disk already sends without waiting for its own disk
 (thesis §10.2.1): these messages come out of `take_early`, all others in a `Ready`.
 """
@@ -101,7 +101,7 @@ class Raft(Member):
         return self._must_lead().propose_change(change)
 
     def read_index(self, context: int) -> None:
-        """Ask for a read point. The answer is a ReadState, or nothing at all (leader lost: ask again).
+        """Ask for a read point. The response is a ReadState, or nothing at all (leader lost: ask again).
 
         Raises NotLeader without a known leader.
         """

@@ -29,7 +29,7 @@ class PendingReads:
         self._acknowledged[peer] = max(self._acknowledged.get(peer, 0), round_)
 
     def confirmed(self, voters: Collection[int]) -> list[tuple[int, int, int]]:
-        """Take out (requester, context, index) of all reads whose round has a majority of answers."""
+        """Take out (requester, context, index) of all reads whose round has a majority of responses."""
         agreed = quorum.agreed_index(voters, self._acknowledged | {self._own_id: self.round})
         done = []
         while self._waiting and self._waiting[0][0] <= agreed:

@@ -1,4 +1,4 @@
-"""When a member believes that it was removed, and when it tells a former member so.
+"""When a member believes that it was removed, and when it notifies a former member.
 
 A removal is either committed by a quorum or forced by one member alone (raft/recovery.py), which evicts all others. The
 evicted members may still have a quorum, and must keep it. Each side guards against that by itself, because the other
@@ -112,7 +112,7 @@ class FormerMembers:
             self.rival = message.sender
 
     def campaign(self, message: PreVote | Vote) -> None:
-        """A former member asks for votes: tell it of its removal, unless that could break up a working group."""
+        """A former member asks for votes: notify it of its removal, unless that could break up a working group."""
         raft = self._raft
         forced_at = raft.membership.evicted.get(message.sender)
         if forced_at is None or self._may_evict(message, forced_at):

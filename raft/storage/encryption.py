@@ -1,7 +1,7 @@
 """Encryption of a member's files: AES-256-GCM, each record bound to its place in the log.
 
 A sealed record is the number of its key (4 bytes), a nonce (12 bytes) and the ciphertext with its tag. Several keys may
-be known at once, and the newest seals: so a key can be rotated without writing the log anew.
+be known at once, and the newest seals: so a key can be rotated without writing the log again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""The number of a log's transactions, in a small file beside the log: it reveals a log put back to an older state.
+"""The high-water mark of a log: its number of transactions, in a small file beside it. It reveals a log that was rolled
+back.
 
 Such a member has forgotten acknowledged votes and entries, and must not count as the same member again. The mark is
 written after each transaction and is not synced, so it costs a system call. After a power loss the mark may lag behind

@@ -1,4 +1,4 @@
-"""The node's needs of a storage. Every call blocks; the node makes them from its only writer thread."""
+"""The interface between node and storage. Every call blocks; the node makes them from its only writer thread."""
 
 from __future__ import annotations
 

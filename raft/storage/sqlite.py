@@ -67,7 +67,8 @@ def _sum(*parts: object) -> bytes:
 
 
 class SqliteStorage:
-    """A member's log in a single file. Satisfies `raft.storage.interfaces.Storage`; used by a single thread at a time."""
+    """A member's log in a single file. Satisfies `raft.storage.interfaces.Storage`; used by a single thread at a
+    time."""
 
     def __init__(self, path: Path, sealer: Sealer | None = None) -> None:
         """Open or make the file (its folder must exist). Raises StorageCorrupt for any other kind of file.

@@ -44,7 +44,7 @@ class GrpcTransport:
         Args:
             channel_factory: gives a channel with this node's certificate to an address; the transport closes the
                 channel.
-            own_addr: this member's address; told to peers.
+            own_addr: this member's address; advertised to peers.
             allow: whether this certificate's holder may speak for this raft id.
         """
         self._channels = channel_factory
@@ -142,7 +142,7 @@ class GrpcTransport:
         return self._presence.responds_elsewhere(peer, addr, self._peers.get(peer), time.monotonic())
 
     def learn(self, peer: int, addr: str) -> None:
-        """A member tells its address; the caller has checked its right to speak for this id."""
+        """A member advertises its address; the caller has checked its right to speak for this id."""
         if addr == self.address(peer) or self.responds_elsewhere(peer, addr):
             return
         if addr == self._peers.get(peer):

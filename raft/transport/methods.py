@@ -16,8 +16,8 @@ CHUNK_BYTES = 1024 * 1024
 SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 """A snapshot is assembled in memory: larger snapshots are refused."""
 SNAPSHOT_STEP_S = 60.0
-"""Time for a chunk to leave, and for the answer to the last chunk: a slow link may take its time for the whole, but not
-stand still."""
+"""Time for a chunk to leave, and for the response to the last chunk: a slow link may take its time for the whole, but
+not stand still."""
 
 assert 2 * ENVELOPE_BYTES + 512 * 1024 < MESSAGE_BYTES_MAX
 assert 2 * CHUNK_BYTES < MESSAGE_BYTES_MAX

@@ -1,4 +1,4 @@
-"""Tells a member that has moved from a clone of it. Pure bookkeeping on monotonic seconds."""
+"""Distinguishes a member that has moved from a clone of it. Pure bookkeeping on monotonic seconds."""
 
 from __future__ import annotations
 

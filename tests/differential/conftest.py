@@ -86,7 +86,7 @@ def judge(request: pytest.FixtureRequest) -> Iterator[Judge]:
             verdict = judge.verdict(scenario)
             steps = "\n".join(f"  {number}: {step.command}" for number, step in enumerate(scenario.steps, 1))
             assert not verdict.bugs, f"{scenario.id}\n{steps}\n" + "\n".join(map(str, verdict.bugs))
-            # That a difference has gone is good news for whoever mended it, and no reason to fail.
+            # That a difference has gone is good news for whoever repaired it, and no reason to fail.
             stale.extend(f"{scenario.id}: {each.kind.value} {each.place} -- {each.reason}" for each in verdict.stale)
             if verdict.open:
                 pytest.xfail("; ".join(each.reason for each in verdict.open))

@@ -1,7 +1,7 @@
 """What dockerd came to in each scenario, kept in files: a run without new scenarios needs no second engine.
 
 Invariant: a record is only a shortcut. It counts for the very commands that it was made with, and where shoald differs
-from it, the real dockerd is asked. `SHOAL_REWRITE=1` asks dockerd for everything, and records anew.
+from it, the real dockerd is asked. `SHOAL_REWRITE=1` asks dockerd for everything, and records again.
 """
 
 from __future__ import annotations

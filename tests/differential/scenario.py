@@ -40,7 +40,7 @@ class Kind(enum.Enum):
     CHANCE = "~?"
     """Meant, and shows in some runs only."""
     OPEN = "!"
-    """A bug of ours that is known and not mended yet; the scenario counts as one that is expected to fail."""
+    """A bug of ours that is known and not repaired yet; the scenario counts as one that is expected to fail."""
 
 
 @dataclass(frozen=True)

@@ -64,7 +64,7 @@ class Built:
 
 
 def begin(docker: Docker, body: bytes, query: Query, headers: Mapping[str, str]) -> UnixConnection:
-    """Send a build; the caller reads or drops the answer."""
+    """Send a build; the caller reads or drops the response."""
     connection = UnixConnection(docker.path)
     text = urllib.parse.urlencode(query, doseq=True)
     sent = {"Content-Type": "application/x-tar", **headers}

@@ -1,4 +1,4 @@
-"""Walking a whole answer against the API document's list of its fields."""
+"""Walking a whole response against the API document's list of its fields."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Each of them joins, as a new node each time, until it is refused or has done so ROUNDS times, with a second between:
 they shall be many at once, not take the managers' whole time. Every end is a line of JSON: `{"id": …}` of a node that
-was let in, `{"error": …}` of one that was refused (it does not try again), or `{"unknown": …}`: no answer came, or no
+was let in, `{"error": …}` of one that was refused (it does not try again), or `{"unknown": …}`: no response came, or no
 leader was there, and it may be let in or not.
 """
 

@@ -76,7 +76,7 @@ def sound(lab: Lab) -> Iterator[Lab]:
 
 
 def label(docker: Docker, value: str) -> bool:
-    """Whether a write was acknowledged. (The CLI reads before it writes: somebody else's in between is no answer.)"""
+    """Whether a write was acknowledged. (The CLI reads before it writes: somebody else's in between is no response.)"""
     for _ in range(10):
         done = docker.run("node", "update", "--label-add", f"mark={value}", "m1")
         if "out of sequence" not in done.err:

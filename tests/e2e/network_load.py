@@ -1,7 +1,7 @@
 """A steady rate of requests, with new connections or with kept ones, and the application that answers them.
 
 The application is strict: when it is told to stop it closes its listening socket at once. A connection that is led to
-it after that is refused, and counts as failed. Who has a kept connection gets one last answer that says it is to be
+it after that is refused, and counts as failed. Who has a kept connection gets one last response that says it is to be
 closed. It has a health check, so its tasks run only once they listen.
 
 With `proxied` it demands a PROXY protocol header, and answers who the client is and what it had connected to as well;

@@ -1,8 +1,8 @@
 """The one invariant of swarm networks, as every fault scenario states it.
 
-On every host: each service's name leads to its virtual address, `tasks.<name>` to its tasks; the virtual address and
-each task take connections; the balancing table, the forwarding and the neighbour entries in the kernel are what the
-managers' tasks say, no more and no less; and the engine's own comparison finds nothing to repair.
+On every host: each service's name leads to its VIP, `tasks.<name>` to its tasks; the VIP and each task take
+connections; the balancing table, the forwarding and the neighbour entries in the kernel are what the managers' tasks
+say, no more and no less; and the engine's own comparison finds nothing to repair.
 
 Seen from a client container on each host (the global service `cli`). What the managers say is read by their API, what
 the kernel has by `nft`, `ip` and `bridge`: nothing of the engine is asked but its last word, which must not come first,
@@ -81,7 +81,7 @@ class Truth:
     network_id: str
     names: dict[str, set[str]] = field(default_factory=dict)
     vips: dict[str, set[str]] = field(default_factory=dict)
-    """Virtual address to the tasks that serve it."""
+    """VIP to the tasks that serve it."""
     places: dict[str, str] = field(default_factory=dict)
     """Address of every task that is on a node, serving or not, to its host."""
 
@@ -180,7 +180,7 @@ def deviations(lab: Lab, network: str, host: str, wanted: Truth, *, connect: boo
 
 
 def _balancing(listed: list[dict[str, Any]]) -> dict[str, set[str]]:
-    """Virtual address to backends, of a table's listing."""
+    """VIP to backends, of a table's listing."""
     chains: dict[str, set[str]] = {}
     found: dict[str, set[str]] = {}
     for item in listed:

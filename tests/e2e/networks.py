@@ -97,7 +97,7 @@ def get(lab: Lab, host: str, container: str, url: str) -> str:
 
 
 def backends(lab: Lab, host: str, container: str, service_vip: str) -> set[str]:
-    """Where a container's own table sends connections to a virtual address, as the kernel says."""
+    """Where a container's own table sends connections to a VIP, as the kernel says."""
     pid = cli(lab, host).inspect(container)["State"]["Pid"]
     chain = "v" + "".join(f"{int(part):02x}" for part in service_vip.split("."))
     listed = lab.run(host, "nsenter", "-t", str(pid), "-n", "nft", "list", "chain", "ip", "shoal_lb", chain)
@@ -105,7 +105,7 @@ def backends(lab: Lab, host: str, container: str, service_vip: str) -> set[str]:
 
 
 def check(lab: Lab, host: str) -> dict[str, Any]:
-    """The answer of `shoald debug network-check`."""
+    """The response of `shoald debug network-check`."""
     answer = cli(lab, host).http("POST", "/debug/network-check")
     assert answer.status == 200, answer.message
     return dict(answer.value)

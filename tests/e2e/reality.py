@@ -59,7 +59,7 @@ def _ports(family: str) -> list[int]:
 
 
 def _proxied() -> list[int]:
-    """Ports that are held or relayed on all IPv6 addresses."""
+    """Ports that are held or proxied on all IPv6 addresses."""
     rows = (line.split() for line in Path("/proc/net/tcp6").read_text().splitlines()[1:])
     return sorted({int(row[1][33:], 16) for row in rows if row[1].startswith("0" * 32) and row[3] == "0A"})
 

@@ -18,11 +18,11 @@ from typing import Any
 
 SOCKET = "/var/run/docker.sock"
 Answer = Callable[[str, str, bytes], str]
-"""From host, path and body of a request to the text of its answer."""
+"""From host, path and body of a request to the text of its response."""
 
 
 def exchange(link: socket.socket, method: str, path: str, body: bytes = b"", host: str = "x") -> tuple[int, bytes]:
-    """One request on a new connection, and the status and body of its answer."""
+    """One request on a new connection, and the status and body of its response."""
     with link:
         head = f"{method} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Type: application/json\r\n"
         link.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
@@ -34,7 +34,7 @@ def exchange(link: socket.socket, method: str, path: str, body: bytes = b"", hos
 
 
 def engine(path: str, body: Any = None) -> Any:
-    """The engine's answer: GET, or POST with a body."""
+    """The engine's response: GET, or POST with a body."""
     link = socket.socket(socket.AF_UNIX)
     link.connect(SOCKET)
     data = b"" if body is None else json.dumps(body).encode()

@@ -34,7 +34,7 @@ UNKNOWN = "unknown"
 class User:
     """Somebody with a container, a volume and a network of their own, who remembers what the engine has answered.
 
-    A fact is `UNKNOWN` from the moment a request that changes it is sent until its answer is there: that is what a
+    A fact is `UNKNOWN` from the moment a request that changes it is sent until its response is there: that is what a
     crash may decide either way."""
 
     def __init__(self, number: int, docker: Docker, chance: random.Random) -> None:

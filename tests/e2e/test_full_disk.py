@@ -109,7 +109,7 @@ def test_a_start_on_a_read_only_disk(host: Lab) -> None:
 
 
 class Patient(Driver):
-    """Asks once more when there was no room."""
+    """Asks once more when there was no space."""
 
     def _ask(self, method: str, path: str, body: dict[str, object] | None, status: int) -> Answer:
         answer = self.docker.http(method, f"/v1.24{path}", body)

@@ -142,7 +142,7 @@ def test_any_file_may_be_lost(host: Lab) -> None:
 
 
 def test_containers_that_nothing_describes_run_on_until_an_operator_ends_them(host: Lab) -> None:
-    """The records are lost with their second copies, as on a host that has only ever run an earlier release."""
+    """The records are lost with their mirror copies, as on a host that has only ever run an earlier release."""
     docker = Docker(host.socket("m1"))
     web = docker.http("GET", "/v1.24/containers/web/json").value
     host.kill("m1")

@@ -34,7 +34,7 @@ STATE = ("state.json", "state.json.copy")
 CERTIFICATES = tuple(f"{directory}/{name}" for directory in ("certificates", "certificates.copy") for name in SMALL)
 HOWS = ("removed", "emptied", "cut", "noise", "older")
 RECORDS = "worker.db"
-"""Stands for all files whose name begins so: tests/unit has their damages one by one, with their second copies."""
+"""Stands for all files whose name begins so: tests/unit has their damages one by one, with their mirror copies."""
 FEW = [
     (ALONE, "state.json", "emptied", "kill"),
     (MANAGER, RECORDS, "removed", "kill"),
@@ -78,7 +78,7 @@ def swarms() -> Iterator[Lab]:
 
 
 def containers(lab: Lab, host: str) -> dict[str, str]:
-    """When each running container was started: a task that was given up and begun anew shows."""
+    """When each running container was started: a task that was given up and begun again shows."""
     docker = cli(lab, host)
     ids = docker.ok("ps", "-q", "--no-trunc").split()
     return {each: docker.state(each)["StartedAt"] for each in ids}

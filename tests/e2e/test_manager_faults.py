@@ -401,5 +401,5 @@ def test_five_managers_lose_two() -> None:
             for name in (*lost, third):
                 assert name is not None
                 lab.start(name)
-            # What was refused for want of an answer may have been done.
+            # What was refused for want of a response may have been done.
             until(lambda k=kept, t=turn: mark(cli(lab, k[0])) in (str(t), "never"), timeout_s=20, what="the label")  # type: ignore[misc]

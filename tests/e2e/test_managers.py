@@ -53,7 +53,7 @@ def test_a_paused_leader_is_replaced_and_told_so_when_it_wakes(three: Lab) -> No
             assert label(cli(three, others[1]), "paused")
     finally:
         three.kill(first, signal.SIGCONT)
-    # Its first answer is the truth, not what it knew before.
+    # Its first response is the truth, not what it knew before.
     assert mark(cli(three, first)) == "paused"
 
 

@@ -1,4 +1,4 @@
-"""Networks of a swarm of five hosts: names, virtual addresses, the routing mesh, and what faults must not do."""
+"""Networks of a swarm of five hosts: names, VIPs, the routing mesh, and what faults must not do."""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ VXLAN, CONTROL = "udp dport 4789", "tcp dport 2377"
 
 @contextmanager
 def blocked(lab: Lab, host: str, *matches: str) -> Iterator[None]:
-    """A firewall on the host drops what matches, and its answers, in both directions."""
+    """A firewall on the host drops what matches, and its responses, in both directions."""
     both = [form for match in matches for form in (match, match.replace("dport", "sport"))]
     rules = "".join(f"add rule inet fault {hook} {form} drop\n" for hook in ("input", "output") for form in both)
     chains = "".join(

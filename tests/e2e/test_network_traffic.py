@@ -41,7 +41,7 @@ def net(swarm_lab: Lab) -> Iterator[str]:
 
 
 def test_updates_scaling_and_drains_fail_no_request(swarm_lab: Lab, net: str) -> None:
-    """New and kept connections, by the mesh and by the virtual address. In the long form 500 a second, 20 updates."""
+    """New and kept connections, by the mesh and by the VIP. In the long form 500 a second, 20 updates."""
     updates, rate = rounds(1, 20), 500 if LONG else 100
     app(swarm_lab, "web", "--network", net, "-p", "8090:80", "--update-parallelism", "1", replicas=4)
     join_clients(swarm_lab, net)
@@ -109,8 +109,8 @@ def updating(lab: Lab, via: str) -> bool:
 @long_only
 def test_an_idle_connection_lives(swarm_lab: Lab, net: str) -> None:
     """Times shortened: 120 s for an established connection stand for the kernel's five days, one second for all the
-    other states of TCP. So an idle time of three seconds is survived only if nothing on the way, by the virtual address
-    or by the mesh and its gate, takes the connection for anything but established."""
+    other states of TCP. So an idle time of three seconds is survived only if nothing on the way, by the VIP or by the
+    mesh and its gate, takes the connection for anything but established."""
     app(swarm_lab, "web", "--network", net, "-p", "8092:80", replicas=1)
     join_clients(swarm_lab, net)
     (home,) = running_on(swarm_lab, "web")

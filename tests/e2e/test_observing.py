@@ -27,7 +27,7 @@ EVENTS_S = 10.0
 METRICS = "127.0.0.1:9323"
 DATA = "/var/lib/shoal"
 TOLD_S = 30.0
-"""From its beginning a trouble may take so long to be told."""
+"""From its beginning a problem may take so long to be told."""
 DOCTOR_S = 15.0
 """Some 10 s, and a Python that starts on a busy machine."""
 
@@ -109,13 +109,13 @@ def create(lab: Lab, name: str, container: Any, **more: Any) -> Any:
 
 
 def measured(lab: Lab, host: str) -> set[tuple[str, str]]:
-    """What `shoal_trouble` is about, and the name of who is in trouble."""
+    """What `shoal_trouble` is about, and the name of who is in problem."""
     text = lab.run(host, "curl", "-s", f"http://{METRICS}/metrics").stdout
     return set(re.findall(r'^shoal_trouble\{about="(\w+)",kind="\w*",name="([\w-]+)"\}', text, re.MULTILINE))
 
 
 async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
-    """Page, doctor and metrics name these troubles, and no other. `wrong`: how each sentence begins."""
+    """Page, doctor and metrics name these problems, and no other. `wrong`: how each sentence begins."""
     first, seen = leader(lab, "m1"), set[tuple[str, str]]()
     assert first is not None
     end = time.monotonic() + TOLD_S

@@ -57,12 +57,12 @@ class Both:
         return done.stdout
 
     def reaches_out(self, address: str, within_s: int = 10) -> bool:
-        """Whether a container of ours gets an answer from there."""
+        """Whether a container of ours gets a response from there."""
         asked = self.ours.run("exec", "web", "timeout", str(within_s), "wget", "-qO-", f"http://{address}/hostname")
         return asked.code == 0
 
     def is_reached(self, port: int = 8080, within_s: float = 10) -> bool:
-        """Whether the other host gets an answer from a container of ours."""
+        """Whether the other host gets a response from a container of ours."""
         address = self.lab.host("m1").address
         knock = self.lab.run("m2", sys.executable, "-I", "-S", "-c", KNOCK, address, str(port), str(within_s))
         return knock.returncode == 0

@@ -1,4 +1,4 @@
-"""The live page of a swarm of five, in a browser: what is asked for there happens, and what happens is seen."""
+"""The web UI of a swarm of five, in a browser: what is asked for there happens, and what happens is seen."""
 
 from __future__ import annotations
 

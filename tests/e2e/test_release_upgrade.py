@@ -84,7 +84,7 @@ class MixedSwarm:
 def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
     tree = tmp_path_factory.mktemp("release")
     program = unpack(request.param, tree)
-    # A relay's version is the hash of its files. With another one, the daemon must take the old relay's sockets over.
+    # A proxy's version is the hash of its files. With another one, the daemon must take the old relay's sockets over.
     (relay,) = tree.glob("worker/**/relay/program.py")
     relay.write_text(relay.read_text() + "# another version\n")
     with running(f"{RUN}-old", managers=3, workers=1) as lab:
@@ -117,7 +117,7 @@ def deploy(lab: Lab, release: Release) -> None:
 
 
 def relayed_ports(lab: Lab, release: Release) -> list[tuple[str, str, int]]:
-    """(client host, address, port): the relay of the routing mesh on two nodes, and that of a container's port."""
+    """(client host, address, port): the proxy of the routing mesh on two nodes, and that of a container's port."""
     found = [("m1", lab.host(host).address, PROXIED_PORT) for host in ("m2", "w1")]
     if release.level >= 2:
         cli(lab).ok("run", "-d", "-p", f"{IPV6_PORT}:81", *ECHO_SERVER)
@@ -158,7 +158,7 @@ def check_mixed(lab: Lab, release: Release, upgraded: str) -> None:
 
 
 def check_takeover(lab: Lab, tree: Path) -> None:
-    """The relay of the other release has handed its ports over, and has ended on m3, where no connection holds it."""
+    """The proxy of the other release has handed its ports over, and has ended on m3, where no connection holds it."""
     until(lambda: relay_trees(lab, "m3") == {tree}, timeout_s=20, what=f"only a relay of {tree} on m3")
 
 

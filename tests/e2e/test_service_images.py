@@ -95,7 +95,7 @@ def test_an_update_follows_a_tag_that_has_moved(api: Swarm) -> None:
     until_exact(api.lab, "moving", 2)
     assert labels() == {"first"}
     push("second")
-    time.sleep(FRESH_S)  # for so long the answer of before is good
+    time.sleep(FRESH_S)  # for so long the response of before is good
     body["TaskTemplate"]["ContainerSpec"]["Env"] = ["A=2"]
     api.update("moving", body)
     api.until(lambda: api.update_state("moving") == "completed", "moving", "the update to end")

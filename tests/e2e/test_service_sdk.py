@@ -1,4 +1,5 @@
-"""docker-py as its users use it for services, tasks and nodes: what it parses and what it raises judges our answers."""
+"""docker-py as its users use it for services, tasks and nodes: what it parses and what it raises judges our
+responses."""
 
 from __future__ import annotations
 

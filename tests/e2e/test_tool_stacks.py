@@ -49,7 +49,7 @@ def tools(swarm_lab: Lab, images: set[str]) -> Iterator[Today]:
 
 
 def told(lab: Lab, url: str) -> Any:
-    """The JSON of an answer, once there is one: a program listens a moment after its task has begun."""
+    """The JSON of a response, once there is one: a program listens a moment after its task has begun."""
 
     def look() -> Any:
         text = fetch(lab, "w1", url)

@@ -138,7 +138,7 @@ class _Server(socketserver.ThreadingTCPServer):
 
 @contextmanager
 def _relay(inside: Machine) -> Iterator[None]:
-    """The relay answers on the machine's loopback, and asks from here: the machine itself has no way out."""
+    """The proxy answers on the machine's loopback, and asks from here: the machine itself has no way out."""
     server = _Server(("127.0.0.1", PORT), _Relay, bind_and_activate=False)
     server.socket.close()
 

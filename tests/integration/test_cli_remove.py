@@ -1,4 +1,4 @@
-"""`docker run --rm` by the real CLI, many times: it leaves on the destroy event and must have its answer by then."""
+"""`docker run --rm` by the real CLI, many times: it leaves on the destroy event and must have its response by then."""
 
 from __future__ import annotations
 

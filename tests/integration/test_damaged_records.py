@@ -1,4 +1,4 @@
-"""A record that can't be read comes from its second copy. Without that, it costs its own object alone: the daemon
+"""A record that can't be read comes from its mirror copy. Without that, it costs its own object alone: the daemon
 starts, with all the others."""
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NOT_MESSAGEPACK = b"\xc1\xff"
 
 
 def damage(data: Path, kind: str, key: str, *, file: str = "engine.db", **fields: Any) -> None:
-    """Give fields of a record other types; without any, its bytes are replaced by what is no record. Its second copy is
+    """Give fields of a record other types; without any, its bytes are replaced by what is no record. Its mirror copy is
     lost."""
     spoil(data, kind, key, file=file, **fields)
     records = (data / file).parent / "records" / kind
@@ -30,7 +30,7 @@ def damage(data: Path, kind: str, key: str, *, file: str = "engine.db", **fields
 
 
 def spoil(data: Path, kind: str, key: str, *, file: str = "engine.db", **fields: Any) -> None:
-    """The same, and the second copy is there."""
+    """The same, and the mirror copy is there."""
     with sqlite3.connect(data / file) as database:
         where = "kind=? AND key=?"
         [(value,)] = database.execute(f"SELECT value FROM record WHERE {where}", (kind, key)).fetchall()

@@ -1,6 +1,6 @@
 """The engine with the runtime and the C library of Debian 13, which lie over this machine's own.
 
-The next crun words its failures anew and starts otherwise; tests/unit/runtime/test_complaints.py has the words."""
+The next crun words its failures again and starts otherwise; tests/unit/runtime/test_complaints.py has the words."""
 
 from __future__ import annotations
 

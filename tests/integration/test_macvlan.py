@@ -226,8 +226,8 @@ def test_an_endpoint_outlives_the_mount_of_its_namespace(tmp_path: Path) -> None
 
 
 def test_one_that_starts_again_at_once_has_its_address(tmp_path: Path) -> None:
-    """The kernel lets nobody have a hardware address on a parent while another has it, if only in a namespace that is
-    on its way out."""
+    """The kernel lets nobody have a MAC address on a parent while another has it, if only in a namespace that is on its
+    way out."""
 
     async def body() -> None:
         await asyncio.to_thread(wire, tmp_path, "10.77.0.200")

@@ -1,4 +1,4 @@
-"""Odd text in every field of every request: an answer that blames the client, or one that took it as a value.
+"""Odd text in every field of every request: a response that blames the client, or one that took it as a value.
 
 Never an error of the server's, a traceback (the daemon's log is looked at when it ends), or a file outside its folders.
 """
@@ -108,7 +108,7 @@ def cases(kind: type[msgspec.Struct], count: int) -> list[tuple[tuple[str, ...],
 
 
 def post(api: Api, path: str, body: Any, **query: str) -> Any:
-    """The answer; the server is never at fault."""
+    """The response; the server is never at fault."""
     answer = api("POST", path, encoded(body), headers={"Content-Type": "application/json"}, **query)
     assert answer.status < 500 or answer.status == 501, (path, str(body)[:300], answer.body[:400])
     return answer

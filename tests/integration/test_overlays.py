@@ -100,7 +100,8 @@ PLACES = (("10.77.0.5", "fd00:77::a4d:5"), ("10.77.0.6", "fd00:77::a4d:6"))
 
 
 def test_containers_of_two_hosts_reach_each_other_by_ipv6(tmp_path: Path) -> None:
-    """The hosts have IPv4 alone, and no question for an address leaves them: each answers for the other's container."""
+    """The hosts have IPv4 alone, and no question for an address leaves them: each responses for the other's
+    container."""
     hosts, overlays, containers = ([tmp_path / f"{kind}{number}" for number in (0, 1)] for kind in ("h", "o", "c"))
 
     def underlay() -> None:

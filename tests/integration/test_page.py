@@ -1,4 +1,4 @@
-"""The live page of one host, in a browser."""
+"""The web UI of one host, in a browser."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ class Prometheus:
         return list(self.get(f"query?{urlencode({'query': expression})}")["result"])
 
     def get(self, path: str) -> dict[str, Any]:
-        """The data of an answer. Raises CalledProcessError for any other status than 200."""
+        """The data of a response. Raises CalledProcessError for any other status than 200."""
         url = f"http://{PROMETHEUS}/api/v1/{path}"
         command = [*self._enter, sys.executable, "-I", "-c", ASK, url]
         done = subprocess.run(command, capture_output=True, text=True, check=True, env={"no_proxy": "*"})

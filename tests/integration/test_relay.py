@@ -31,7 +31,7 @@ Address = tuple[str, int]
 
 
 class Bench:
-    """A relay with one port, and servers behind it on addresses of loopback."""
+    """A proxy with one port, and servers behind it on addresses of loopback."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

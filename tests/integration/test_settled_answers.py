@@ -1,4 +1,4 @@
-"""An answer is given when what it tells is true: who acts on it at once finds it so."""
+"""A response is given when what it tells is true: who acts on it at once finds it so."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What reads bytes of strangers runs in processes without rights, and is back when such a process was killed."""
+"""What reads bytes of strangers runs in unprivileged processes, and is back when such a process was killed."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def without_rights(pid: int) -> None:
 
 
 def tunnel(api: Api) -> str:
-    """The id of the engine that the page shows."""
+    """The id of the engine that the web UI shows."""
     enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", VISIT, key_link(api)]
     return str(json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)["ID"])
 

@@ -34,7 +34,7 @@ class Operation:
 
 
 def linearizable(history: Sequence[Operation], initial: str) -> bool:
-    """Whether some order of the operations explains all answers and keeps to the order of what did not overlap."""
+    """Whether some order of the operations explains all responses and keeps to the order of what did not overlap."""
     operations = sorted(history, key=lambda operation: operation.began)
     must = sum(1 << number for number, operation in enumerate(operations) if operation.known)
     seen: set[tuple[int, str]] = set()

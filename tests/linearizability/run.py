@@ -75,7 +75,7 @@ class Client(threading.Thread):
             self.failure = error
 
     def _ask(self, method: str, path: str, body: dict[str, Any] | None = None) -> Answer | None:
-        """None when no answer came: what became of it is not known."""
+        """None when no response came: what became of it is not known."""
         try:
             return self._rng.choice(self._managers).http(method, f"/v1.24{path}", body)
         except (OSError, HTTPException):

@@ -1,4 +1,4 @@
-"""Each transcript gives exactly its recorded output. `SHOAL_REWRITE=1` records anew: read the difference before
+"""Each transcript gives exactly its recorded output. `SHOAL_REWRITE=1` records again: read the difference before
 committing it."""
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ class Agent:
             managers: addresses (`host:port`) to begin with, until a dispatcher names the managers.
             connect: a channel to a manager with this node's identity (`ca.tls.channel`).
             directory: where worker.db is kept (`<data-root>/swarm`).
-            heard: told of every session message; the daemon watches role and root certificate.
+            heard: called with every session message; the daemon watches role and root certificate.
             usage: what this host uses now (`worker.agent.hoststats`).
             spare: a directory on another disk, for what a full disk refuses.
             check: called before a session message takes effect, with the dispatcher's address and, for the first
@@ -88,7 +88,7 @@ class Agent:
 
     @property
     def managers(self) -> list[ManagerPeer]:
-        """As the last session told."""
+        """As the last session reported."""
         return list(self._peers)
 
     @property
@@ -98,7 +98,8 @@ class Agent:
 
     @property
     def clock(self) -> ClockSeen | None:
-        """The difference between this node's clock and the leading manager's; None until a manager has told."""
+        """The difference between this node's clock and the leading manager's; None until a manager has reported its
+        time."""
         return self._session.clock if self._session is not None else None
 
     def statuses(self) -> dict[str, TaskStatus]:
@@ -107,7 +108,7 @@ class Agent:
 
     async def ask(self, method: Method[Req, Resp], request: Req) -> Resp:
         """Call the leader by the present session, or by the next session. Raises the leader's error, and Unavailable
-        without an answer in time."""
+        without a response in time."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + ASK_S
         while True:

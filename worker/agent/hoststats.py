@@ -1,4 +1,4 @@
-"""The host's use of its resources, from the kernel's counters."""
+"""The resource usage of the host, from the kernel's counters."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from api.types.usage import NodeUsage
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
 BETWEEN_TICKS = 50
-"""Ticks of all processors together. Fewer ticks are chance: heartbeats soon after another heartbeat repeat the last
-answer."""
+"""Ticks of all CPUs together. Fewer ticks are chance: heartbeats soon after another heartbeat repeat the last
+response."""
 IDLE = (3, 4)
-"""Columns of a processor's line for time without work: at rest, and waiting for a disk."""
+"""Columns of a CPU's line for time without work: at rest, and waiting for a disk."""
 COUNTED = 8
 """Later columns are parts of the first columns."""
 
 
 class HostStats:
-    """Each call tells the use since the call before."""
+    """Each call returns the usage since the call before."""
 
     def __init__(self, directory: Path) -> None:
         """`directory`: on the measured disk."""
@@ -49,7 +49,7 @@ def disk(directory: Path) -> tuple[int, int]:
 
 
 def ticks(stat: str) -> tuple[int, int]:
-    """(ticks with work, all ticks) since the host's start, of all processors together."""
+    """(ticks with work, all ticks) since the host's start, of all CPUs together."""
     counted = [int(each) for each in stat.partition("\n")[0].split()[1 : COUNTED + 1]]
     return sum(counted) - sum(counted[at] for at in IDLE), sum(counted)
 

@@ -2,9 +2,9 @@
 
 SESSION_START_S = 12.0
 """Time for a manager to answer a request for a session. Connecting has a limit of its own within this time
-(`api.rpc.client.CONNECT_S`), and the answer comes after the managers have agreed on the session."""
+(`api.rpc.client.CONNECT_S`), and the response comes after the managers have agreed on the session."""
 CALL_S = 10.0
-"""For a heartbeat or a status report. On a slow link the answer waits behind other messages of the manager. The
+"""For a heartbeat or a status report. On a slow link the response waits behind other messages of the manager. The
 connection notices a paused or unreachable manager as soon: it asks for a sign of life after 5 s of silence."""
 ASK_S, ASK_PAUSE_S = 20.0, 0.1
 """Total time and pause for repeated calls that need a leader: an election may be on."""

@@ -1,4 +1,4 @@
-"""Sends the managers the logs they ask for: orders come with the session's messages, lines go back call by call.
+"""Sends the managers the logs they ask for: requests come with the session's messages, lines go back call by call.
 
 Each call is answered after its lines were taken, so a slow reader slows the reading of log files. A container's output
 waits in its file.
@@ -30,7 +30,7 @@ Outbox = asyncio.Queue[LogPiece | None]
 
 
 class LogPublisher:
-    """The orders of a session."""
+    """The log requests of a session."""
 
     def __init__(self, channel: grpc.aio.Channel, tasks: TaskManager) -> None:
         self._channel = channel
@@ -39,7 +39,7 @@ class LogPublisher:
         self._requests: dict[str, asyncio.Task[None]] = {}
 
     def heard(self, session_id: str, orders: Iterable[LogsOrder]) -> None:
-        """`orders` are all present orders: new orders begin, missing orders end."""
+        """`orders` are all current requests: new ones begin, missing ones end."""
         wanted = {order.id: order for order in orders}
         for order_id in self._requests.keys() - wanted.keys():
             self._requests.pop(order_id).cancel()

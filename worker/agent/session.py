@@ -50,7 +50,7 @@ Heard = Callable[[SessionMessage], Awaitable[None]]
 
 
 class Session:
-    """Made for a single try; `session_id` is set after the dispatcher's answer."""
+    """Made for a single try; `session_id` is set after the dispatcher's response."""
 
     def __init__(
         self,
@@ -152,7 +152,7 @@ class Session:
                     continue  # not acknowledged: a later message, or the engine's own check, sets the networks right
                 self._applied_index = max(self._applied_index, message.index)
                 if message.complete or message.update_services or message.remove_services:
-                    self._acknowledge.set()  # orders to stop tasks wait for this acknowledgement
+                    self._acknowledge.set()  # requests to stop tasks wait for this acknowledgement
         raise Unavailable("the dispatcher ended the assignments")
 
     async def _report(self) -> None:

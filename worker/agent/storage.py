@@ -55,7 +55,7 @@ class AgentStorage:
 
     async def save(self, tasks: Iterable[AssignedTask]) -> None:
         """All tasks in a single transaction, durable on return. A full disk gets them later: tasks are still carried
-        out, and a task without room for its container fails with that reason."""
+        out, and a task without disk space for its container fails with that reason."""
         changes = [Put(_TASKS, item.task.id, item) for item in tasks]
         if changes:
             await self._records.write(*changes, happened=True)

@@ -159,13 +159,13 @@ class TaskManager:
             self._index = message.index
 
     def _merged(self, task: Task) -> AssignedTask:
-        """Our record of a task after the managers' word: the wish is theirs, the status is ours."""
+        """Our record of a task after an assignment: the desired state is theirs, the status is ours."""
         known = self._tasks.get(task.id)
         if known is None:
             return AssignedTask(task=task, status=task.status, reported=True)
         if known.retired:
             return known  # removed tasks do not come back
-        # Nor does a stopped task run again: a new leader holds back the orders of the leader before.
+        # Nor does a stopped task run again: a new leader holds back the stop requests of the leader before.
         desired = max(task.desired_state, known.task.desired_state)
         return replace(known, task=replace(task, desired_state=desired))
 

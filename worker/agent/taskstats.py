@@ -1,4 +1,4 @@
-"""The use of single tasks on this node, from the counters of their containers."""
+"""The resource usage of single tasks on this node, from the counters of their containers."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from api.types.usage import CounterSample, TaskUsage
 from base.clock import NS, Clock
 
 BETWEEN_S = 1.0
-"""A rate over less time is chance: heartbeats soon after another heartbeat repeat the last answer."""
+"""A rate over less time is chance: heartbeats soon after another heartbeat repeat the last response."""
 
 READ_S = 1.0
-"""A heartbeat waits no longer for the figures, whatever keeps the threads."""
+"""A heartbeat waits no longer for the metrics, whatever keeps the threads."""
 
 
 class _Reading(NamedTuple):
@@ -24,7 +24,7 @@ class _Reading(NamedTuple):
 
 
 class TaskStats:
-    """Each call tells the use since the call before."""
+    """Each call returns the usage since the call before."""
 
     def __init__(self, counters: Callable[[int], CounterSample | None], clock: Clock) -> None:
         """`counters`: reads the counters of the container with this main process; None if it has ended. Blocks."""

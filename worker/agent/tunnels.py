@@ -1,4 +1,4 @@
-"""A node's side of visits: the node calls the named manager, and joins the manager's stream with the engine's API."""
+"""A node's side of tunnels: the node calls the named manager, and joins the manager's stream with the engine's API."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Reach = Callable[[str], Awaitable[Streams]]
 
 
 class TunnelClient:
-    """All visits to this node."""
+    """All tunnels to this node."""
 
     def __init__(self, connect: Callable[[str], grpc.aio.Channel], reach: Reach) -> None:
         self._connect = connect
@@ -32,7 +32,7 @@ class TunnelClient:
         self._known: set[str] = set()
 
     def heard(self, orders: Iterable[TunnelRequest]) -> None:
-        """`orders` are all orders still known to the leader: new orders begin."""
+        """`orders` are all requests still known to the leader: new ones begin."""
         wanted = {order.id: order for order in orders}
         for order_id in wanted.keys() - self._known:
             self._owner.spawn(self._carry_out(wanted[order_id]), name="visit")

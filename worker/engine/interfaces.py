@@ -1,7 +1,7 @@
-"""The seams between the engine's rooms: the needs of containers for a runtime, images, networks and volumes.
+"""The interfaces between the engine's packages: what containers need from a runtime, images, networks and volumes.
 
-Each room satisfies its Protocol structurally; `daemon` joins them. Tests may put a fake behind any of them. Paths are
-absolute. All calls raise `api.errors` kinds.
+Each package satisfies its Protocol structurally; `daemon` joins them. Tests may put a fake behind any of them. Paths
+are absolute. All calls raise `api.errors` kinds.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Stream(Protocol):
     async def close_stdin(self) -> None: ...
 
     async def close(self) -> None:
-        """Detach. The process is not told, but for `stdin_once`."""
+        """Detach. The process is not notified, but for `stdin_once`."""
         ...
 
 
@@ -244,7 +244,7 @@ class Images(Protocol):
 
 
 class NetworkRequest(msgspec.Struct, frozen=True):
-    """A container's wishes for the network at its start."""
+    """A container's network settings at its start."""
 
     container_id: str
     container_name: str
@@ -257,7 +257,7 @@ class NetworkRequest(msgspec.Struct, frozen=True):
     """The container has left all networks, and may be connected to others while it runs."""
     join: Path | None = None
     endpoints: Mapping[str, EndpointSettings] = msgspec.field(default_factory=dict)
-    """Wished settings per network name (static address, aliases, links)."""
+    """Requested settings per network name (static address, aliases, links)."""
     ports: Mapping[str, Sequence[PortBinding]] = msgspec.field(default_factory=dict)
     """`80/tcp` -> host bindings; an empty HostPort means an ephemeral port."""
     exposed: Sequence[str] = ()
@@ -276,7 +276,7 @@ class NetworkRequest(msgspec.Struct, frozen=True):
 
 
 class Sandbox(msgspec.Struct, frozen=True):
-    """A container's place in the network."""
+    """A container's network namespace and endpoints."""
 
     netns: Path | None
     """Bind-mounted namespace; None shares the host's."""
@@ -322,8 +322,8 @@ class Networks(Protocol):
     def at_rest(
         self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
-        """The endpoints of a container that does not run, by the networks' names. `requested`: by name or id; `names`: the
-        container's own; `ran`: the container has run before."""
+        """The endpoints of a container that does not run, by the networks' names. `requested`: by name or id; `names`:
+        the container's own; `ran`: the container has run before."""
         ...
 
     async def rename(self, container_id: str, name: str) -> None:
@@ -359,7 +359,7 @@ class VolumeView(msgspec.Struct, frozen=True):
 
 
 FILLING = ":filling-"
-"""In the name of a volume's holder: a use that no event tells of."""
+"""In the name of a volume's holder: a use that emits no event."""
 
 
 class Volumes(Protocol):

@@ -60,7 +60,7 @@ class Remap(msgspec.Struct, frozen=True):
             mounts.overlay([self.seen(path) for path in lower], self.seen(upper), self.seen(work), target)
 
     def readonly_overlay(self, lower: Sequence[Path], target: Path) -> None:
-        """`overlay` without a place for changes."""
+        """`overlay` without an upper directory."""
         with self.acting():
             mounts.overlay([self.seen(path) for path in lower], None, None, target)
 

@@ -1,4 +1,4 @@
-"""The use of the disk by images, containers and volumes (`docker system df`).
+"""Disk usage by images, containers and volumes (`docker system df`).
 
 Sizes of layers are in the records of images. Containers and volumes may change at any moment, and are read.
 """

@@ -1,1 +1,1 @@
-"""Running tasks: each task is a container, driven step by step towards the managers' wish."""
+"""Running tasks: each task is a container, driven step by step towards the managers' desired state."""

@@ -69,7 +69,7 @@ _PHASES = {
 
 
 class ContainerApi(ContainerLogs, Protocol):
-    """`worker.engine.containers.Containers`, in the eyes of tasks."""
+    """`worker.engine.containers.Containers`, as seen by tasks."""
 
     async def create(
         self, name: str | None, body: CreateBody, options: CreateOptions | None = None
@@ -91,7 +91,7 @@ class ContainerApi(ContainerLogs, Protocol):
 
 
 class NetworkApi(Protocol):
-    """`worker.engine.networks.NetworkController`, in the eyes of tasks."""
+    """`worker.engine.networks.NetworkController`, as seen by tasks."""
 
     async def apply(self, change: OverlayChange) -> bool: ...
 
@@ -147,7 +147,7 @@ class EngineAdapter:
         self._with_secrets: dict[str, Task] = {}
         """By container, the tasks with secrets or configs."""
         self._ids: dict[str, str] = {}
-        """Task -> container, learnt; the label on the container is the truth."""
+        """Task -> container, learnt; the label on the container is the source of truth."""
         self._looked = False
         """`_ids` includes containers from before this daemon."""
         self._unsure: set[str] = set()

@@ -42,7 +42,7 @@ def create_body(
     options: bool = False,
     of_interface: Callable[[str], Sequence[str]] = lambda name: (),
 ) -> CreateBody:
-    """The container of a task on a node with so many processors.
+    """The container of a task on a node with so many CPUs.
 
     Args:
         options: the node allows those of `runoptions`.
@@ -78,7 +78,8 @@ def create_body(
 
 
 def endpoints(task: Task) -> dict[str, EndpointSettings]:
-    """The task's places on swarm networks, by the networks' ids. Without any the task is on the node's own bridge."""
+    """The task's endpoints on swarm networks, by the networks' ids. Without any the task is on the node's own
+    bridge."""
     overlays = {
         network_attachment.network_id: EndpointSettings(
             ipam_config=EndpointIPAMConfig(ipv4_address=network_attachment.addresses[0].partition("/")[0]),
@@ -215,7 +216,7 @@ def _limit(host: HostConfig, resources: ResourceRequirements | None, cpus: int) 
         wanted = resources.limits.nano_cpus
         if NANO_CPUS_MIN <= wanted <= cpus * NS:
             host.nano_cpus = wanted
-        elif wanted:  # the engine refuses such a number of processors
+        elif wanted:  # the engine refuses such a number of CPUs
             host.cpu_period = CPU_PERIOD_US
             host.cpu_quota = max(CPU_QUOTA_US_MIN, wanted * CPU_PERIOD_US // NS)
     if resources.reservations is not None:

@@ -1,6 +1,6 @@
 """Drives a task: observe, decide (worker.exec.step), report or act, again.
 
-The controller holds no truth of its own: the task's last status is durable before any report, and the engine knows the
+The controller holds no state of its own: the task's last status is durable before any report, and the engine knows the
 container's state. When the daemon stops, `run` is cancelled and the container runs on.
 """
 
@@ -29,11 +29,11 @@ log = logging.getLogger(__name__)
 RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
 _INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT})
-"""The wish to end the task interrupts these actions; all others are quick or must be finished."""
+"""A request to stop the task interrupts these actions; all others are quick or must be finished."""
 
 
 class TaskEngine(Protocol):
-    """The engine, in the eyes of tasks. Errors are `api.errors` kinds."""
+    """The engine, as seen by tasks. Errors are `api.errors` kinds."""
 
     dependencies: DependencyStore
 
@@ -86,7 +86,7 @@ class TaskEngine(Protocol):
 
 
 Report = Callable[[str, TaskStatus], Awaitable[None]]
-"""Told of each new status; durable on return."""
+"""Called with each new status; durable on return."""
 
 
 class Controller:
@@ -110,7 +110,7 @@ class Controller:
         barrier.track(task, status)
 
     def update(self, task: Task) -> None:
-        """The managers' wish changed. A desired state never goes back, whatever order messages came in."""
+        """The desired state changed. A desired state never goes back, whatever order messages came in."""
         desired = max(task.desired_state, self.task.desired_state)
         if desired != self.task.desired_state:
             self._changed.set()
@@ -205,7 +205,7 @@ class Controller:
                 await self._changed.wait()
 
     async def _perform(self, work: Coroutine[Any, Any, None], *, interruptible: bool) -> ShoalError | None:
-        """Run `work`. The wish to end the task cancels interruptible work. Returns the error."""
+        """Run `work`. A request to stop the task cancels interruptible work. Returns the error."""
         if not interruptible:
             return await _caught(work)
         async with asyncio.TaskGroup() as group:

@@ -23,15 +23,15 @@ SECRETS = "/run/secrets"
 
 
 class DependencyStore:
-    """The payloads of a node."""
+    """The secrets and configs of a node."""
 
     def __init__(self) -> None:
         self._held: dict[str, Dependency] = {}
         self._changed = asyncio.Event()
-        """Set after a manager's first complete message; before, missing payloads may still come."""
+        """Set after a manager's first complete message; before, missing secrets and configs may still come."""
 
     def hold(self, update: Iterable[Dependency], remove: Iterable[str], *, complete: bool) -> None:
-        """Take over a manager's message. `complete`: `update` has all payloads."""
+        """Take over a manager's message. `complete`: `update` has all secrets and configs."""
         if complete:
             self._held.clear()
             self._changed.set()
@@ -40,13 +40,13 @@ class DependencyStore:
         self._held.update((dependency.id, dependency) for dependency in update)
 
     def forget(self) -> None:
-        """The node's agent ends: nobody needs the payloads, and another manager may send more."""
+        """The node's agent ends: nobody needs the secrets and configs, and another manager may send more."""
         self._held.clear()
         self._changed.clear()
 
     async def ready(self, task: Task) -> None:
-        """Wait for a manager's message, if the task has secrets or configs. Raises NotFound for a payload missing in
-        the swarm."""
+        """Wait for a manager's message, if the task has secrets or configs. Raises NotFound for a secret or config
+        missing in the swarm."""
         if used(task.spec.container_spec):
             await self._changed.wait()
             self.files(task)

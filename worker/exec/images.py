@@ -26,7 +26,7 @@ ASK_S: Final = 10.0
 """Time for a registry to resolve a tag, if there is a local image to fall back to. With a token from another server
 this takes a dozen round trips."""
 FRESH_S: Final = 5.0
-"""An answer is good for this time: the tasks of a service starting together on a node ask once."""
+"""A response is good for this time: the tasks of a service starting together on a node ask once."""
 SILENT_S: Final = 30.0
 """A silent registry is left alone for this time, or each start of a task would wait for it."""
 
@@ -35,7 +35,7 @@ Report = Callable[[dict[str, Any]], None]
 
 
 class ImageApi(Protocol):
-    """The image store, in the eyes of tasks."""
+    """The image store, as seen by tasks."""
 
     async def resolve(self, reference: str) -> object: ...
 
@@ -89,7 +89,7 @@ class TaskImages:
     async def _refresh(self, reference: str, auth: AuthConfig | None) -> bool:
         try:
             async with asyncio.timeout(ASK_S) as limit:
-                # The first progress comes with the registry's answer: a download may take its time.
+                # The first progress comes with the registry's response: a download may take its time.
                 await self._images.pull(reference, auth, lambda message: limit.reschedule(None))
         except (ShoalError, TimeoutError) as error:
             log.info("the image that is here is used image=%s reason=%s", reference, str(error) or "no answer")

@@ -1,4 +1,4 @@
-"""The log of a task's container in bounded pieces for the managers, from the reader's present place on."""
+"""The log of a task's container in bounded pieces for the managers, from the reader's current cursor on."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PIECE_BYTES, LONG_BYTES = 32 * 1024, 256 * 1024
 
 
 class ContainerLogs(Protocol):
-    """`worker.engine.containers.Containers`, in the eyes of tasks' logs."""
+    """`worker.engine.containers.Containers`, as seen by tasks' logs."""
 
     def log_lines(
         self, ref: str, options: LogOptions, over: asyncio.Event
@@ -55,7 +55,7 @@ async def read(
 
 
 class Unseen:
-    """Leaves out lines sent before: lines with the same time as the reader's place."""
+    """Leaves out lines sent before: lines with the same time as the reader's cursor."""
 
     def __init__(self, cursor: LogCursor | None) -> None:
         self._time_ns, self._left = (cursor.time_ns, cursor.lines) if cursor is not None else (0, 0)

@@ -1,4 +1,4 @@
-"""The common head of all objects of a swarm. Pure."""
+"""The metadata common to all objects of a swarm. Pure."""
 
 from __future__ import annotations
 

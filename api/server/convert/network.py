@@ -27,7 +27,7 @@ def members(network_id: str, tasks: Iterable[Task]) -> list[tuple[Task, str]]:
 def peers(
     network_id: str, on: Iterable[tuple[Task, str]], nodes: Iterable[Node], others: Collection[str] = ()
 ) -> list[NetworkPeer]:
-    """The nodes with such tasks, the `others`, and nodes with a place of their own (the mesh)."""
+    """The nodes with such tasks, the `others`, and nodes with an endpoint of their own (the mesh)."""
     taking_part = {*others, *(task.node_id for task, _ in on)}
     found = [
         NetworkPeer(name=f"{node.description.hostname}-{short_id(node.id)}", ip=node.status.addr)

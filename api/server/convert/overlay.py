@@ -104,7 +104,7 @@ def _driver_options(network: SwarmNetwork) -> dict[str, str]:
 
 
 def attachment_view(attachment: NetworkAttachment, network: SwarmNetwork, *, first: bool = False) -> AttachmentView:
-    """A task's place on a network (section 3.10)."""
+    """A task's attachment on a network (section 3.10)."""
     spec = network.spec
     body: SpecBody = {"Name": spec.name, "DriverConfiguration": plain(spec.driver_configuration)}
     if spec.labels:

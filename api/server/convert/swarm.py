@@ -288,7 +288,8 @@ def _update_status(status: UpdateStatus) -> UpdateStatusView:
 
 
 def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *, first: bool = False) -> TaskView:
-    """`networks`: the swarm's, by id; a place on a removed network is left out. `first`: in the shape of API 1.24."""
+    """`networks`: the swarm's, by id; an attachment to a removed network is left out. `first`: in the shape of API
+    1.24."""
     status = _shown(task.status)
     made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
     pairs = [(attachment, (networks or {}).get(attachment.network_id)) for attachment in (*task.networks, *made)]

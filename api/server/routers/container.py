@@ -252,12 +252,12 @@ class ContainerRoutes:
         waiting = self._backend.waiter(_name(request), condition or "not-running")
         if version < (1, 30):
             return reply(request, WaitResponse(status_code=await waiting))
-        # The head tells that the wait is registered: clients start the container only then.
+        # The response header confirms that the wait is registered: clients start the container only then.
         response = await raw_stream(request, "application/json")
         try:
             respond = WaitResponse(status_code=await waiting)
         except ShoalError as error:
-            if version < (1, 34):  # clients without knowledge of `Error` take an answer without a body for an error
+            if version < (1, 34):  # clients without knowledge of `Error` take a response without a body for an error
                 return response
             respond = WaitResponse(status_code=125, error=WaitError(message=error.message))
         with contextlib.suppress(ConnectionResetError):

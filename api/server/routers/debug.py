@@ -58,7 +58,7 @@ class ClockCheck(Api, kw_only=True):
 
 
 class MemberCheck(Api, kw_only=True):
-    """A manager in the eyes of the leader."""
+    """A manager as seen by the leader."""
 
     addr: str
     heard: bool
@@ -70,7 +70,7 @@ class NodeCheck(Api, kw_only=True):
     """The node's state in its swarm; nothing is looked up or changed for this answer."""
 
     clock: ClockCheck | None
-    """None while no manager has told."""
+    """None while no manager has reported it."""
     network_lag: int
     """Lag of the kernel's networks behind the managers' last word; 0: none."""
     managers: list[MemberCheck]

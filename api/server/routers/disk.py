@@ -17,7 +17,7 @@ KINDS = ("container", "image", "volume", "build-cache")
 
 
 class DiskBackend(Protocol):
-    """The engine's figures."""
+    """The engine's metrics."""
 
     async def of(self, kinds: Collection[str]) -> DiskUsage:
         """The parts of these kinds. Concurrent requests get the same result."""

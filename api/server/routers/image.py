@@ -96,8 +96,7 @@ def terse(config: dict[str, Any]) -> dict[str, Any]:
 
 def summaries(images: Sequence[ImageSummary], version: Version, *, counted: bool = False) -> list[ImageSummary]:
     """The summaries for a version of the API. In 1.24, an image without a parent has no `ParentId`. Before 1.43,
-    `<none>` stands for a missing name, and before 1.51 only the use of the disk (`counted`) tells the number of
-    containers."""
+    `<none>` stands for a missing name, and before 1.51 only disk usage (`counted`) has the number of containers."""
     none, no_digest = ["<none>:<none>"], ["<none>@<none>"]
     found = []
     for image in images:

@@ -64,7 +64,7 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
     async def list_networks(request: web.Request) -> web.StreamResponse:
         found = await backend.list(filters(request))
         if version_of(request) >= (1, 28):
-            for network in found:  # only an inspection tells the members
+            for network in found:  # only an inspection lists the members
                 network.containers = {}
         return reply(request, [_shown(request, network) for network in found])
 
@@ -90,7 +90,8 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
 
     async def connect(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, NetworkConnect)
-        members.get(_container(body.container))  # as with dockerd, a missing container is told before a missing network
+        # as with dockerd, a missing container is reported before a missing network
+        members.get(_container(body.container))
         network = await backend.joinable(request.match_info["name"])
         settings = endpoint(body.endpoint_config, version_of(request))
         await members.connect_network(_container(body.container), network, settings)

@@ -1,4 +1,4 @@
-"""Endpoints of secrets (API 1.25) and configs (1.30). The only difference: no answer has a secret's data."""
+"""Endpoints of secrets (API 1.25) and configs (1.30). The only difference: no response has a secret's data."""
 
 from __future__ import annotations
 

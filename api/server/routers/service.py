@@ -22,8 +22,8 @@ FILTERS = ("id", "label", "name", "mode", "runtime")
 
 
 DECODING_CLIENTS = ("Docker-Client/", "docker-sdk-", "Go-http-client/")
-"""The answer of API 1.24 to an update is empty. Clients made for later versions decode an object whatever version they
-ask for, and fail on an empty body; their User-Agent tells them."""
+"""The response of API 1.24 to an update is empty. Clients made for later versions decode an object whatever version
+they ask for, and fail on an empty body; their User-Agent identifies them."""
 
 
 def _auth(request: web.Request) -> str:

@@ -77,7 +77,7 @@ def _wanted(options: LogOptions, *, service_id: str, task_id: str = "") -> LogsW
 async def output(
     messages: AsyncIterator[LogsMessage], options: LogOptions, service_id: str, *, framed: bool
 ) -> AsyncGenerator[bytes, None]:
-    """The client's bytes. An error after the first of them is told in the stream."""
+    """The client's bytes. An error after the first of them is reported in the stream."""
     problem = ""
     try:
         async for message in messages:

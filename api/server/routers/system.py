@@ -30,7 +30,7 @@ class EventStream(Protocol):
 
 
 class SystemBackend(Protocol):
-    """The daemon's answers for this area."""
+    """The daemon's responses for this area."""
 
     async def info(self) -> SystemInfo: ...
 

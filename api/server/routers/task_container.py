@@ -1,7 +1,7 @@
 """A task's container, on whatever node it runs: its state, log, use and processes, and commands in it.
 
 `/containers/task/{id}/PAGE` answers as `/containers/{container}/PAGE` does on the task's node, and
-`/exec/task/{id}/{exec}/PAGE` as `/exec/{exec}/PAGE`. The request travels there, and the answer back.
+`/exec/task/{id}/{exec}/PAGE` as `/exec/{exec}/PAGE`. The request travels there, and the response back.
 
 Proxies that filter the API by paths have rules for `/containers` and `/exec`, and these rules have to count here, too.
 The pages were below `/tasks` once. Clients are led on from there, so a proxy sees the new path.
@@ -31,7 +31,7 @@ _KIND = re.compile(rb"\r\ncontent-type: *([^;\r]+)", re.IGNORECASE)
 
 
 class Head(NamedTuple):
-    """The head of an answer, with the bytes behind the head."""
+    """The head of a response, with the bytes behind the head."""
 
     status: int
     kind: str
@@ -91,7 +91,7 @@ def _exec(request: web.Request) -> str:
 
 
 async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: bytes | None = None) -> Head:
-    """Send the request on, to another path. HTTP/1.0: the answer ends with the connection, and has no chunks."""
+    """Send the request on, to another path. HTTP/1.0: the response ends with the connection, and has no chunks."""
     if body is None:
         body = await body_of(request)
     query = request.rel_url.raw_query_string

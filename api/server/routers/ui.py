@@ -1,4 +1,4 @@
-"""Keys of this daemon's live page (`--ui`): every user of the API may open the page."""
+"""Keys of this daemon's web UI (`--ui`): every user of the API may open the web UI."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class UiUser(Api):
 
 
 class UiKey(Api):
-    """`key` opens the page at `address` once, soon."""
+    """`key` opens the web UI at `address` once, soon."""
 
     address: str
     key: str

@@ -1,4 +1,4 @@
-"""Carries a plan out. Blocking.
+"""Applies an import plan. Blocking.
 
 Invariant: after any interruption, the next import takes no half-made object for whole. Data is copied beside its place
 and moved there at once; a container has another name until all its files are there.
@@ -165,7 +165,7 @@ class Importer:
                 Copying(live=True, owner=moved(*self._roots), on_progress=self._reporter.count),
             )
         except BaseException:
-            if volume.name not in self._before:  # or a program would begin anew in an empty volume
+            if volume.name not in self._before:  # or a program would begin again in an empty volume
                 with contextlib.suppress(ShoalError):
                     self._engine.delete(f"/volumes/{volume.name}")
             raise

@@ -120,7 +120,7 @@ class _Walk:
 
 
 def _newest(data: bytes) -> _File:
-    """The file after its last finished transaction. The second meta page tells the page size by its own place."""
+    """The file after its last finished transaction. The offset of the second meta page gives the page size."""
     found = [file for offset in (0, *_offsets()) if (file := _meta(data, offset)) is not None]
     if not found:
         raise InvalidArgument("the file has no meta page that is whole")

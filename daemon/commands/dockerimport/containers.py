@@ -14,7 +14,7 @@ SHARED = "container:"
 """Prefix of a mode that joins another container's namespace."""
 _MODES = ("NetworkMode", "PidMode", "IpcMode")
 _KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
-"""Fields of an endpoint with a user's wishes. All others are results."""
+"""Fields of an endpoint that a user can set. All others are results."""
 _SHORT_ID = 12
 
 
@@ -90,7 +90,7 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
 
 
 def _target(bind: str) -> str:
-    """Where a text of `Binds` is mounted: `SOURCE:PLACE[:OPTIONS]`, or a place alone."""
+    """Where a text of `Binds` is mounted: `SOURCE:TARGET[:OPTIONS]`, or a target alone."""
     parts = bind.split(":")
     return (parts[1] if len(parts) > 1 else parts[0]).rstrip("/") or "/"
 

@@ -89,7 +89,7 @@ class DataRoot:
     """The data root of a dockerd. After a change from one store to another, both are read."""
 
     def __init__(self, root: Path, home: Path | None = None) -> None:
-        """`home`: the root of dockerd's containerd, if not in the usual place. Raises NotFound."""
+        """`home`: the root of dockerd's containerd, if not in the usual location. Raises NotFound."""
         self._root = root
         # dockerd starts a containerd of its own, or uses the system's.
         homes = (root / "containerd/daemon", home or root.parent / "containerd")

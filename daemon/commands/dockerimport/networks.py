@@ -43,7 +43,7 @@ class _Record(msgspec.Struct, kw_only=True, rename="camel"):
 
 
 class _SubnetRequest(msgspec.Struct, kw_only=True, rename="pascal"):
-    """The user's wish for a subnet."""
+    """The user's request for a subnet."""
 
     preferred_pool: str = ""
     sub_pool: str = ""

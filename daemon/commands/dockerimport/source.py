@@ -34,7 +34,7 @@ class Volume(msgspec.Struct, frozen=True):
     labels: Mapping[str, str]
     options: Mapping[str, str]
     data: Path | None
-    """None for a volume with options that name a place elsewhere."""
+    """None for a volume with options that name a path elsewhere."""
     empty: bool = False
     linked: str = ""
     """Where the data really is, if a link leads out of the volume."""

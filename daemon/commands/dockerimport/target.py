@@ -34,7 +34,7 @@ class Engine:
             raise InvalidArgument(f"{host}: both engines must be on this host, and asked through their unix sockets")
 
     def get(self, path: str, **query: Any) -> Any:
-        """The answer's JSON. Raises the engine's refusal by its kind of error, and Unavailable."""
+        """The response's JSON. Raises the engine's refusal by its kind of error, and Unavailable."""
         return self._ask("GET", path, None, query)
 
     def post(self, path: str, body: Any = None, **query: Any) -> Any:

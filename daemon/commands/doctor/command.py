@@ -1,4 +1,4 @@
-"""`shoald doctor`: examines this host and its swarm, and names faults with their cures. Changes nothing."""
+"""`shoald doctor`: examines this host and its swarm, and names faults with their hints. Changes nothing."""
 
 from __future__ import annotations
 

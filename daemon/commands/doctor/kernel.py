@@ -47,7 +47,7 @@ ENCRYPTION = (
 
 
 def has(kernel: Kernel, feature: Feature) -> bool | None:
-    """None: nothing tells."""
+    """None: unknown."""
     if feature.module in kernel.present:
         return True
     if kernel.options is not None and kernel.options.get(feature.option) != "m":

@@ -18,7 +18,7 @@ BEHIND = 1000
 """Entries of the log."""
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
 LATER = frozenset({"disk", "certificates", "raft"})
-"""Troubles that harm nobody yet."""
+"""Problems that harm nobody yet."""
 
 
 class Reached(msgspec.Struct, frozen=True):
@@ -40,7 +40,7 @@ class SwarmFacts(msgspec.Struct, frozen=True):
     problems: Sequence[Problem] | None
     """None: not known."""
     refused: str
-    """The managers' reason for telling neither of these two."""
+    """The managers' reason for reporting neither of these two."""
     logs_set_aside: Sequence[str] = ()
     """Paths of Raft logs that this host no longer uses."""
 

@@ -1,5 +1,5 @@
 """Asks a daemon, and the managers of its swarm, for the facts for `swarm.py`. Takes a few seconds at most, also without
-any answer."""
+any response."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ async def info(client: DaemonClient) -> SystemInfo:
 
 
 async def losses(client: DaemonClient) -> Losses | None:
-    """The engine's losses; None for a daemon without such an answer."""
+    """The engine's losses; None for a daemon without such a response."""
     with suppress(Unavailable):
         return await client.get("/debug/losses", Losses)
     return None
@@ -128,7 +128,7 @@ async def _check(client: DaemonClient) -> NodeCheck | None:
 
 
 async def _ask_managers(client: DaemonClient) -> tuple[list[NodeView], list[Problem] | None, str]:
-    """Nodes and troubles; or the reason for a missing answer."""
+    """Nodes and problems; or the reason for a missing answer."""
     try:
         nodes = await client.get("/v1.44/nodes", list[NodeView])
     except ShoalError as error:

@@ -199,7 +199,7 @@ def _name(command: Command) -> str:
 
 
 def _asked(engine: Engine, method: str, path: str, body: str) -> Outcome:
-    """The answer to a request, told as the docker CLI tells it."""
+    """The response to a request, told as the docker CLI tells it."""
     path, headers = quote(path, safe="/?&=%+"), {"Content-Type": "application/json"} if body else {}
     try:
         answer = ask(engine.socket, method, f"/v{engine.version}{path}", body or None, headers)

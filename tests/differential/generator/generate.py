@@ -1,7 +1,7 @@
 """Draws sequences of docker commands from a seed: the same seed and the same help give the same sequence. Pure.
 
 A container either stays (a sleep, in the background) or ends by itself, and then the command waits for its end: so no
-answer hangs on how fast an engine is.
+response hangs on how fast an engine is.
 """
 
 from __future__ import annotations

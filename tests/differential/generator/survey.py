@@ -31,7 +31,7 @@ _END_TOLD_S = 5
 _CHOSEN6 = re.compile(r"\bfd[0-9a-f]{2}:[0-9a-f:]+")
 """IPv6 addresses that an engine has chosen by itself."""
 _CHOSEN_MAC = re.compile(r"(?<=link/ether )(?!92:d0:c6:)[0-9a-f:]{17}")
-"""The same of hardware addresses; values.txt asks for the one that is left."""
+"""The same of MAC addresses; values.txt asks for the one that is left."""
 _HOST_SIDE = re.compile(r"\b(sv[0-9a-f]{12}|veth[0-9a-f]{7})\b")
 """The host's end of a container's link, which `--network host` shows. Each start gives it a new name."""
 
@@ -129,7 +129,7 @@ class Surveyor:
         return Outcome(0, _CHOSEN6.sub("(chosen)", json.dumps(found)), "")
 
     def _events(self, since: float, ended: Sequence[str]) -> list[dict[str, Any]]:
-        """All events so far. dockerd tells the end of a container after its state, and after the answer to `wait`."""
+        """All events so far. dockerd tells the end of a container after its state, and after the response to `wait`."""
         deadline = time.monotonic() + _END_TOLD_S
         while True:
             found = self._told(since)

@@ -1,4 +1,4 @@
-"""`python -m tests.integration.recorded`: ask the daemon of commit RELEASED anew, and keep what it answers."""
+"""`python -m tests.integration.recorded`: ask the daemon of commit RELEASED again, and keep what it answers."""
 
 from __future__ import annotations
 

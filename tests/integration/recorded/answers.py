@@ -1,4 +1,4 @@
-"""An answer as lines of text, one for each value, without what changes from run to run."""
+"""A response as lines of text, one for each value, without what changes from run to run."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lab.unixhttp import Answer
 from tests.integration.shoald import unframed
 
 Lines = dict[str, str]
-"""The value, as JSON, of each path into an answer."""
+"""The value, as JSON, of each path into a response."""
 
 ID = re.compile(r"\b([0-9a-f]{64}|[0-9a-f]{12}|[0-9a-z]{25})\b")
 _TIME = re.compile(r"\b(?!0001)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
@@ -49,7 +49,7 @@ def lines(
     """Status, headers and every value of the body.
 
     `kinds`: numbers and texts of the body are only told apart, and lists are told by their first item. `vary`: so is
-    what these paths lead to. `heads`: with the headers that every answer has.
+    what these paths lead to. `heads`: with the headers that every response has.
     """
     told = {"status": str(answer.status)}
     for name, text in sorted(answer.headers.items()):

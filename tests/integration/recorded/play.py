@@ -31,7 +31,7 @@ class Play:
         told: dict[str, Any] | None = None,
         **query: Any,
     ) -> Answer:
-        """`note` tells apart what is asked again; `told` says how the answer is told (`answers.lines`)."""
+        """`note` tells apart what is asked again; `told` says how the response is told (`answers.lines`)."""
         answer = self._api(method, path, body, **query)
         shown = {name: value for name, value in query.items() if name not in ("since", "until")}
         title = f"{method} {unquote(self._api.url(path, shown))}" + (f" ({note})" if note else "")

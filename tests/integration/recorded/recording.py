@@ -19,7 +19,7 @@ Answers = dict[str, Lines]
 
 
 def play(api: Api) -> dict[str, Answers]:
-    """All requests, in their order; the answers by noun."""
+    """All requests, in their order; the responses by noun."""
     found = {}
     for noun, requests in NOUNS.items():
         asked = Play(api)

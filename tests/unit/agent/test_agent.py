@@ -144,7 +144,7 @@ async def test_without_its_records_a_node_keeps_what_it_is_assigned_and_removes_
     async with world.up():
         await world.dispatcher.task_is("t1", S.RUNNING)
         await world.dispatcher.task_is("t2", S.RUNNING)
-    shutil.rmtree(world.directory / "records")  # the second copies
+    shutil.rmtree(world.directory / "records")  # the mirror copies
     for path in world.directory.glob("worker.db*"):
         path.unlink()
     del world.dispatcher.tasks["t2"]

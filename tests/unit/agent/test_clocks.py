@@ -1,4 +1,4 @@
-"""How two clocks stand to each other, by one question and its answer."""
+"""How two clocks stand to each other, by one question and its response."""
 
 from __future__ import annotations
 

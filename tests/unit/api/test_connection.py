@@ -90,7 +90,7 @@ async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
 
 
 async def test_a_client_that_asks_first_is_told_to_go_on(tmp_path: Path) -> None:
-    """curl does so before each upload, and waits a second for the answer."""
+    """curl does so before each upload, and waits a second for the response."""
     app = App(
         [Route("POST", "/length", _length), Route("POST", "/exec/{id}/start", _echo)],
         server_name="test",

@@ -1,4 +1,4 @@
-"""Processes without rights, and their end. The program is the metrics' server, without a port."""
+"""Unprivileged processes, and their end. The program is the metrics' server, without a port."""
 
 from __future__ import annotations
 

@@ -98,7 +98,7 @@ async def test_containers_of_another_user_namespace_end(bench: Bench) -> None:
 async def test_a_removed_container_does_not_come_back_after_a_crash(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The engine is killed after the record has gone, and before its second copy and the directory have."""
+    """The engine is killed after the record has gone, and before its mirror copy and the directory have."""
     container_id = await bench.run("web")
     await bench.records._owner.drain()
     await bench.containers.stop(container_id, 1)

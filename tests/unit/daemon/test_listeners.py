@@ -1,4 +1,4 @@
-"""Sockets that open this machine to everybody, and ports for processes without rights."""
+"""Sockets that open this machine to everybody, and ports for unprivileged processes."""
 
 from __future__ import annotations
 

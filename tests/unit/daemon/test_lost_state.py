@@ -98,7 +98,7 @@ asyncio.run(main())
 
 @pytest.mark.parametrize(("when", "state"), [("start", "inactive"), ("half", "inactive"), ("end", "active")])
 async def test_a_daemon_that_is_killed_while_it_enters_a_swarm(tmp_path: Path, when: str, state: str) -> None:
-    """Before state.json, before the identity, and when both are there and the user has no answer yet."""
+    """Before state.json, before the identity, and when both are there and the user has no response yet."""
     command = (sys.executable, "-c", KILLED, str(tmp_path), when)
     killed = await asyncio.create_subprocess_exec(*command, env={**os.environ, "PYTHONPATH": os.getcwd()})
     assert await killed.wait() == -signal.SIGKILL

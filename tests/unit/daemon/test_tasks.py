@@ -39,7 +39,7 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
 async def test_a_tag_that_has_moved_is_followed_though_the_download_takes_long(
     host: Host, registry: RegistryServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The limit is for the registry's answer, not for the download that follows."""
+    """The limit is for the registry's response, not for the download that follows."""
     monkeypatch.setattr(images, "ASK_S", ASK_S)
     now = 100.0
     registries = Registries(host.store, RegistryConfig(retry_delay_s=2 * ASK_S))

@@ -31,7 +31,7 @@ async def opened(root: Path) -> AsyncIterator[Records]:
     try:
         for table in ("things", "homes", "told"):
             await records.all(table, Thing)
-        await records._owner.drain()  # the second copies are all there
+        await records._owner.drain()  # the mirror copies are all there
         yield records
     finally:
         await records.close()
@@ -145,7 +145,7 @@ async def test_a_lost_log_of_sqlite_is_an_older_database(tmp_path: Path) -> None
 
 async def test_a_record_that_can_not_be_read_comes_from_its_second_copy(tmp_path: Path) -> None:
     before = await fill(tmp_path)
-    for _ in range(2):  # and it is mended
+    for _ in range(2):  # and it is repaired
         with sqlite3.connect(tmp_path / "engine.db") as db:
             db.execute("UPDATE record SET value=? WHERE key='one'", (b"\xc1",))
         db.close()
@@ -266,7 +266,7 @@ def test_a_file_says_in_plain_json_what_the_record_has(tmp_path: Path) -> None:
 
 
 def test_only_damage_counts_as_damage(tmp_path: Path) -> None:
-    """A full or forbidden disk is no reason to make a database anew."""
+    """A full or forbidden disk is no reason to make a database again."""
     with pytest.raises(sqlite3.Error) as caught:
         database.connect(tmp_path / "nowhere/engine.db")
     assert not database.is_damage(caught.value)

@@ -109,7 +109,7 @@ class FakeEngine:
         return Observation(box.phase, box.id, 7 if running else 0, box.exit_code, health=health)
 
     def counters(self, pid: int) -> CounterSample | None:
-        """All containers have the same main process, and keep `busy` of a processor busy."""
+        """All containers have the same main process, and keep `busy` of a CPU busy."""
         return CounterSample(int(time.monotonic() * self.busy * NS), 0)
 
     async def prepare(self, task: Task) -> None:

@@ -120,7 +120,7 @@ class Model:
     # --- steps --------------------------------------------------------------------------------------------------
 
     async def loops(self) -> None:
-        """One round of every loop, in any order; a lost leader's successor begins anew."""
+        """One round of every loop, in any order; a lost leader's successor begins again."""
         rounds: list[Callable[[], Awaitable[object]]]
         rounds = [self._orchestrate, self.allocator.allocate, self.scheduler.schedule, self._reap,
                   self.rebalancer.step]  # fmt: skip

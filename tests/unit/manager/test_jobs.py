@@ -22,7 +22,7 @@ def job(total: int, concurrent: int = 2, restart: RestartPolicy | None = None) -
 
 
 async def execute(model: Model, of: Service) -> None:
-    """As the control API creates or updates it: the job begins anew."""
+    """As the control API creates or updates it: the job begins again."""
 
     def change(batch: Batch) -> None:
         known = batch.view.get(Service, of.id)

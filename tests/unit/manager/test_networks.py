@@ -216,7 +216,7 @@ async def test_a_task_without_an_address_says_so_and_is_placed_when_one_is_freed
     assert current is not None
     round_robin = msgspec.structs.replace(current.spec, endpoint_spec=EndpointSpec(mode="dnsrr"))
     await fill(store, msgspec.structs.replace(current, spec=round_robin))
-    await allocator.allocate()  # gives the virtual address up
+    await allocator.allocate()  # gives the VIP up
     await allocator.allocate()
     placed = store.view().get(Task, "t")
     assert placed is not None

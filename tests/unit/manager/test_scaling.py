@@ -76,7 +76,7 @@ def count(spec: ServiceSpec) -> int | None:
 
 
 def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WISH) -> Sample:
-    """A look at tasks that keep so much of a processor busy."""
+    """A look at tasks that keep so much of a CPU busy."""
     tasks = [make.task(service, slot, updated=started) for slot in range(1, len(busy) + 1)]
     usages = {task.id: TaskUsage(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
     found = scale({autoscaling.SCALE: wish})
@@ -107,7 +107,7 @@ class World(NamedTuple):
 
 
 def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset()) -> World:
-    """`load`: processors' worth of work at each look. `lost_at`: looks at which another leader begins."""
+    """`load`: CPUs' worth of work at each look. `lost_at`: looks at which another leader begins."""
     wish = scale({autoscaling.SCALE: WISH})
     assert wish is not None
     now, looks, counts = first, list[Sample](), list[tuple[float, int]]()

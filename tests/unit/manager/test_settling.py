@@ -1,4 +1,4 @@
-"""What a client reads right after an answer is what it can change: no loop of the leader is still at it."""
+"""What a client reads right after a response is what it can change: no loop of the leader is still at it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def handlers(store: Store) -> ops.Handlers:
 
 
 async def answered(operation: ops.Operation, store: Store, loop_acts: Callable[[], Any]) -> Any:
-    """The answer, which must not come before the loop has acted."""
+    """The response, which must not come before the loop has acted."""
     async with asyncio.TaskGroup() as group:
         answer = group.create_task(handlers(store)[type(operation)](operation))
         for _ in range(50):

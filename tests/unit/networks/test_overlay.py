@@ -361,7 +361,7 @@ def test_changing_the_mesh_comes_to_the_same_as_writing_it_anew(
         (loadbalancer.INGRESS_SANDBOX, lambda state: loadbalancer.whole_ingress_sandbox(state, "eth0")),
     ):
         if table == loadbalancer.INGRESS_SANDBOX and any(len(key) == 3 for key in (*before, *after)):
-            continue  # the gate's ports answer on all of its addresses
+            continue  # the ingress sandbox's ports answer on all of its addresses
         step = loadbalancer.change_publications(table, before, after)
         changed = netns.in_new(partial(listed, table, whole(before), step))
         assert changed == netns.in_new(partial(listed, table, whole(after)))

@@ -1,4 +1,4 @@
-"""Read points: which question's answer is good for whom, and that a slow answer is one."""
+"""Read points: which question's response is good for whom, and that a slow answer is one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log at rest: nothing readable, nothing moved, keys that rotate; and a log that one member begins anew."""
+"""The log at rest: nothing readable, nothing moved, keys that rotate; and a log that one member begins again."""
 
 from __future__ import annotations
 

@@ -161,7 +161,7 @@ class Builder:
 
     async def solve(self, request: BuildRequest, client: Client) -> Built:
         """A build by BuildKit's protocol. Raises BuildFailed where lines of the Dockerfile are to blame, and the errors
-        of the client's answers."""
+        of the client's responses."""
         with self.builds.timed():
             built = await solve(self._tools, request, client)
         self._store.publish("create", built.image, built.image)

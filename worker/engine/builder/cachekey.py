@@ -1,4 +1,4 @@
-"""The keys by which BuildKit knows the steps of a Dockerfile. Pure.
+"""The cache keys of a Dockerfile's steps, as BuildKit computes them. Pure.
 
 BuildKit hashes the JSON of its own descriptions of steps, byte for byte: names, order and left-out zeros are its. A
 step that has no key here is never found in a cache of BuildKit's, nor found by BuildKit in ours.
@@ -50,7 +50,7 @@ UNKNOWN = Files(known=False)
 
 
 class Copied(msgspec.Struct, frozen=True):
-    """Files that a step takes from one place."""
+    """Files that a step takes from one source."""
 
     files: Files
     """UNKNOWN for a directory of the client's, which is known by its content alone."""

@@ -1,4 +1,4 @@
-"""What a stage would make, without building it: the keys of its files, for steps that copy from it.
+"""Probes the cache for a stage without building it: the keys of its files, for steps that copy from it.
 
 With these keys a cache may have the copy itself. Then the stage is not built, nor is its base image pulled.
 """

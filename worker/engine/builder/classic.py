@@ -1,4 +1,4 @@
-"""`POST /build`: the request contains the context, and the answer is the text that the docker CLI shows.
+"""`POST /build`: the request contains the context, and the response is the text that the docker CLI shows.
 
 Errors before the first step are raised, later errors end the output.
 """

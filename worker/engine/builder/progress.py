@@ -60,7 +60,7 @@ class Reporter(Protocol):
 
 
 class TextReporter:
-    """The classic builder's text: `Step 1/3 : …`, ` ---> id`. All stages share one teller, because they are built one
+    """The classic builder's text: `Step 1/3 : …`, ` ---> id`. All stages share one reporter, because they are built one
     after the other."""
 
     def __init__(self, report: Report, total: int, *, aux: bool) -> None:
@@ -119,7 +119,7 @@ class StagePosition(msgspec.Struct, frozen=True):
     target: Platform
     """That of the image which needs the stage."""
     reported: set[str]
-    """Titles of steps that the client was told of, common to all platforms."""
+    """Titles of steps that were reported to the client, common to all platforms."""
 
     def __str__(self) -> str:
         return str(self.platform)
@@ -133,7 +133,7 @@ class StagePosition(msgspec.Struct, frozen=True):
 class StepReporter:
     """Steps of a `Client`.
 
-    With several platforms, a step that was told of for another platform is shown again only if it does its work again.
+    With several platforms, a step that was reported for another platform is shown again only if it does its work again.
     """
 
     def __init__(

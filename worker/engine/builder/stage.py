@@ -134,7 +134,7 @@ class StageBuild:
 
     @contextlib.contextmanager
     def _blaming(self, instruction: Instruction) -> Iterator[None]:
-        """Tell of an error in the block, and blame the instruction's lines."""
+        """Report an error in the block, and blame the instruction's lines."""
         try:
             yield
         except BuildFailed:

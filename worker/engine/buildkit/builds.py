@@ -51,8 +51,8 @@ class Build:
         self.users = 0
         self.over = False
         self.images: dict[str, tuple[str, str]] = {}
-        """Results of the client's frontend calls, by the refs in the answers: each image, and its platform if the call
-        was for several."""
+        """Results of the client's frontend calls, by the refs in the responses: each image, and its platform if the
+        call was for several."""
         self.stages: list[str] = []
         """The images of all stages so far."""
         self.attestations: dict[str, Sequence[Attestation]] = {}

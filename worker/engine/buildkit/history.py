@@ -1,4 +1,5 @@
-"""The latest builds, for `docker buildx history`: what was asked for, how it ended, and what the client was told.
+"""The latest builds, for `docker buildx history`: what was requested, how it ended, and what was reported to the
+client.
 
 Kept in memory, up to a number of builds and bytes.
 """
@@ -39,7 +40,7 @@ class _Entry(msgspec.Struct):
     record: HistoryRecord
     news: list[StatusResponse] = msgspec.field(default_factory=list)
     steps: dict[str, Vertex] = msgspec.field(default_factory=dict)
-    """By digest, as last told."""
+    """By digest, as last reported."""
     bytes: int = 0
 
 
@@ -94,7 +95,7 @@ class History:
             entry.record.response = dict(response)
 
     def record_progress(self, ref: str, news: StatusResponse) -> None:
-        """Keep what the client was told of the build's progress."""
+        """Keep the progress that was reported to the client."""
         entry = self._entries.get(ref)
         if entry is None:
             return

@@ -69,7 +69,7 @@ def read(
 
 
 def check(request: BuildRequest) -> None:
-    """Refuse wishes that only BuildKit can fulfil. Raises: InvalidArgument, NotSupported."""
+    """Refuse options that only BuildKit can fulfil. Raises: InvalidArgument, NotSupported."""
     syntax = request.build_args.get("BUILDKIT_SYNTAX")
     if syntax and not built_in(syntax):
         raise _other_frontend(syntax)
@@ -97,7 +97,7 @@ def built_in(syntax: str) -> bool:
 
 
 def is_address(path: str) -> bool:
-    """Whether a place is a repository or an archive, and no directory of the client's."""
+    """Whether a context location is a repository or an archive, and no directory of the client's."""
     return "://" in path or path.startswith(("git@", "github.com/"))
 
 

@@ -1,6 +1,6 @@
 """`POST /build` with `version=2`: how docker CLIs without buildx ask for a build (18.09 to 22, `DOCKER_BUILDKIT=1`).
 
-Files, secrets and logins come by a session, as with buildx. Progress and the image's id are objects of the answer.
+Files, secrets and logins come by a session, as with buildx. Progress and the image's id are objects of the response.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class ByRequest:
     async def build(
         self, request: BuildRequest, session_id: str, outputs: Sequence[BuildOutput], report: Report
     ) -> None:
-        """Build, and put the result into `outputs`; `report` takes the objects of the answer. Raises error kinds,
+        """Build, and put the result into `outputs`; `report` takes the objects of the response. Raises error kinds,
         Cancelled after `cancel`."""
         if session_id:
             # If a build fails before its session is established, the client would wait for ever for the session's end.

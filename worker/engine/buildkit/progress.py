@@ -30,7 +30,7 @@ MESSAGE_BYTES_MAX = 1 << 20
 _CLIPPED = b"[output clipped: the client did not take it in time]\n"
 LISTENING_S = 30.0
 CANCELED = "context canceled"
-"""The message by which buildx tells a cancelled step from a failed step."""
+"""The message by which buildx distinguishes a cancelled step from a failed step."""
 _OUT, _ERR = 1, 2
 
 

@@ -1,6 +1,6 @@
 """Where an image comes from (`--provenance`), in the words of SLSA 0.2 and 1, with the fields that BuildKit adds. Pure.
 
-Of BuildKit's fields, the graph of steps and its layers are left out: there is no such graph here. The Dockerfile tells
+Of BuildKit's fields, the graph of steps and its layers are left out: there is no such graph here. The Dockerfile says
 the same.
 """
 
@@ -51,10 +51,10 @@ class ProvenanceOptions(msgspec.Struct, frozen=True):
 
 
 def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
-    """Read the wishes in a build's options. Raises InvalidArgument.
+    """Parse the provenance options of a build. Raises InvalidArgument.
 
     buildx asks every build for a provenance that is `inline-only`, unless told otherwise. An image gets a provenance
-    only when somebody asks for one, so this is no wish.
+    only when somebody asks for one, so this is not a request.
     """
     found = ProvenanceOptions()
     for key, text in options.items():

@@ -130,8 +130,8 @@ class _CallStream:
 
 
 def _without_stacks(record: logging.LogRecord) -> bool:
-    """A filter for the library's log. The library logs an error with a stack when a client disconnects during an
-    answer, which happens after every Ctrl-C."""
+    """A filter for the library's log. The library logs an error with a stack when a client disconnects during a
+    response, which happens after every Ctrl-C."""
     if record.getMessage().startswith("ExecuteBatchError"):
         record.levelno, record.levelname = logging.INFO, "INFO"
         record.exc_info = record.exc_text = None
@@ -184,7 +184,7 @@ def _stream(
 
 async def _fail(context: grpc.aio.ServicerContext, error: Exception) -> None:
     if isinstance(error, grpc.aio.BaseError):
-        raise error  # the call has its answer already, or the server has stopped
+        raise error  # the call has its response already, or the server has stopped
     if isinstance(error, Failed):
         await _abort(context, error.status)
     if not isinstance(error, ShoalError):

@@ -180,7 +180,7 @@ class Service:
         return response
 
     async def status(self, request: StatusRequest) -> AsyncIterator[StatusResponse]:
-        """The progress of a build; of an ended build, what was told before."""
+        """The progress of a build; of an ended build, what was reported before."""
         if (log := self.history.log(request.ref)) is not None:
             for news in log:
                 yield news
@@ -217,7 +217,7 @@ class Service:
             )
 
     async def _result(self, build: Build, built: Built) -> Result:
-        """The answer for the client, who gives it back as a whole."""
+        """The response for the client, who gives it back as a whole."""
         config = self._images.store.config_bytes
         if not built.platforms:
             made = Ref(id=build.made(built.image), definition=definition_of(built.image))

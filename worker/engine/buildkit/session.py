@@ -21,7 +21,7 @@ M = TypeVar("M", bound=Message)
 ARRIVAL_S = 10.0
 """Time to wait for a session: the request for a build may arrive before the session does."""
 RESPONSE_S = 60.0
-"""Time for one answer. The user may have to confirm a request: some ssh agents need a touch, some password stores a
+"""Time for one response. The user may have to confirm a request: some ssh agents need a touch, some password stores a
 password."""
 
 

@@ -1,4 +1,5 @@
-"""Shared by all classes of this package: the other parts of the engine, the table, places on disk, the host."""
+"""The dependencies of all classes in this package: the other parts of the engine, the container store, paths on disk,
+the host."""
 
 from __future__ import annotations
 
@@ -26,7 +27,7 @@ from worker.engine.syscalls.inotify import Directories
 DISK_THREADS = 4
 _MAPPED = "[0-9]*.[0-9]*"
 ABOUT = "container.json"
-"""The second copy of a container's record, in the container's directory."""
+"""The mirror copy of a container's record, in the container's directory."""
 
 
 class Layout(msgspec.Struct, frozen=True):

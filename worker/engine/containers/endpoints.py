@@ -22,7 +22,7 @@ def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Ne
 
 
 def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, EndpointSettings]:
-    """The real endpoints while the container runs, the wished endpoints (without addresses) otherwise."""
+    """The real endpoints while the container runs, the requested endpoints (without addresses) otherwise."""
     if sandbox is not None:
         return {name: _kept(record.endpoints.get(name), made, name) for name, made in sandbox.endpoints.items()}
     mode = record.host_config.network_mode
@@ -36,7 +36,7 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
 
 
 def _kept(settings: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
-    """On `host` and `none` nothing is made of a container's wishes, and they are shown as they were said."""
+    """On `host` and `none` a container's endpoint settings have no effect, and are shown as they were given."""
     if settings is None or network not in ("host", "none"):
         return made
     return replace(settings, network_id=made.network_id, endpoint_id=made.endpoint_id)

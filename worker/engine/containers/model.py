@@ -75,7 +75,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     """As merged with the image's."""
     host_config: HostConfig
     endpoints: dict[str, EndpointSettings] = {}
-    """Wished settings by network name."""
+    """Requested settings by network name."""
     left_mode: bool = msgspec.field(default=False, name="on_no_network")
     """The container has left the network of its mode: `endpoints` names all networks that are left."""
     path: str

@@ -89,15 +89,15 @@ class Container:
         return self.outcome
 
     def finish(self, *, again: bool = False) -> None:
-        """A run has ended, or no run is due any more: tell the exit code to everybody who waits. `again`: another run
-        follows by itself, and later callers wait for that run."""
+        """A run has ended, or no run is due any more: deliver the exit code to everybody who waits. `again`: another
+        run follows by itself, and later callers wait for that run."""
         if self.outcome is not None and not self.outcome.done():
             self.outcome.set_result(self.record.exit_code)
         if again:
             self.outcome = asyncio.get_running_loop().create_future()
 
     def removal(self) -> asyncio.Future[int]:
-        """The exit code, told after the removal; Internal if the removal fails."""
+        """The exit code, delivered after the removal; Internal if the removal fails."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if self.removed.is_set():
             future.set_result(self.record.exit_code)
@@ -226,8 +226,8 @@ class ContainerStore:
         return container
 
     async def save(self, container: Container, **changes: Any) -> None:
-        """Change fields of the record; on disk before anybody sees the change, unless the disk is full: the truth about
-        a container never depends on a write."""
+        """Change fields of the record; on disk before anybody sees the change, unless the disk is full: the state of a
+        container never depends on a write."""
         await self.change(container, lambda _: changes)
 
     async def change(

@@ -2,7 +2,7 @@
 
 The runtime takes paths, and looks them up when it mounts. Other containers write to the volume meanwhile, and could put
 a link to the host's files in the place of a directory. So the part is opened beneath the volume's root, and the opened
-directory itself is mounted at a place that only the engine can change.
+directory itself is mounted at a path that only the engine can change.
 """
 
 from __future__ import annotations

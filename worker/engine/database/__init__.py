@@ -1,1 +1,1 @@
-"""The durable records of the engine, each with a second copy."""
+"""The durable records of the engine, each with a mirror copy."""

@@ -1,4 +1,4 @@
-"""A second copy of each record, in a small file. A lost database is rebuilt from these files (`recovery.py`).
+"""A mirror copy of each record, in a small file. A lost database is rebuilt from these files (`recovery.py`).
 
 A container's file lies in the container's own directory. The files of all other records lie in `records/<table>/`, next
 to the database.
@@ -34,7 +34,7 @@ class TableFiles(msgspec.Struct, frozen=True):
 
     root: Path
     inside: str = ""
-    """Name of the file in the directory `<root>/<key>/`, which other rooms make and remove. Empty: the files are
+    """Name of the file in the directory `<root>/<key>/`, which other packages make and remove. Empty: the files are
     `<root>/<key>.json`."""
     fleeting: bool = False
     """The directory is empty after a restart of the machine, and so are the records."""
@@ -70,8 +70,8 @@ class _File(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Mirror:
-    """All files of a database. `table_files` names the tables with a place of their own; None: the table has no files,
-    because other records tell its content."""
+    """All files of a database. `table_files` names the tables with a location of their own; None: the table has no
+    files, because other records determine its content."""
 
     def __init__(self, home: Path, table_files: Mapping[str, TableFiles | None] | None = None) -> None:
         self._home = home
@@ -133,7 +133,7 @@ class Mirror:
         return found.value if found is not None and (found.table, found.key) == (table, key) else None
 
     def tables(self) -> list[str]:
-        """Every table with a place for files."""
+        """Every table with a location for files."""
         found = {entry.name for entry in self._home.iterdir() if entry.is_dir()} if self._home.is_dir() else set()
         return sorted(found | {table for table, table_files in self._table_files.items() if table_files is not None})
 

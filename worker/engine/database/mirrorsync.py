@@ -1,4 +1,4 @@
-"""Keeps the second copies of records (`mirror.py`) up to date: after each write, and once after each start.
+"""Keeps the mirror copies of records (`mirror.py`) up to date: after each write, and once after each start.
 
 Nobody waits for the files, and changes in quick succession are filed together. A failed write is tried again with the
 next change.

@@ -3,7 +3,7 @@
 A record is durable before its write returns. Tables are plain key -> struct maps. Changes that belong together are
 written together (`write`), so a crash leaves all of them or none.
 
-Invariants: every written value can be read again. Each record has a second copy in a file (`mirror.py`). A missing,
+Invariants: every written value can be read again. Each record has a mirror copy in a file (`mirror.py`). A missing,
 damaged or outdated database is rebuilt from these files (`recovery.py`). A single unreadable record is read from its
 file. If the file is unreadable, too, the record is left out and stays where it is: all other records are read, and the
 daemon starts.
@@ -33,7 +33,7 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _encode = msgspec.msgpack.Encoder().encode
 FILED_AFTER_S = 0.25
-"""Delay between a change and its second copy. A container of a shorter life never gets a file."""
+"""Delay between a change and its mirror copy. A container of a shorter life never gets a file."""
 TRIED_AGAIN_AFTER_S = 1.0
 _UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError)
 
@@ -83,7 +83,7 @@ class Records:
         self._path = path
         self._writer = Writer(path, Mirror(path.parent / "records", table_files), traces, spare)
         self._flushing = False
-        """A flush of second copies is about to come."""
+        """A flush of mirror copies is about to come."""
         self._catching_up = False
         """Late changes are tried again and again."""
         self._read: set[str] = set()
@@ -112,7 +112,7 @@ class Records:
         """Make all changes in a single transaction; on return they are on disk.
 
         `fleeting`: the changes mean nothing after a restart of the machine, so the disk gets them later, at the latest
-        with the next other write. `happened`: the changes tell what has happened already, and a failure to write
+        with the next other write. `happened`: the changes record what has happened already, and a failure to write
         would change nothing about that. Removals and fleeting changes always do. A full or failing disk gets such
         changes as soon as it takes them.
 
@@ -148,12 +148,12 @@ class Records:
     # --- reading ---
 
     async def all(self, table: str, kind: type[T]) -> dict[str, T]:
-        """Every readable record of a table, by key. Rooms read once at start and keep their own view."""
+        """Every readable record of a table, by key. Packages read once at start and keep their own view."""
         return (await self.sorted_out(table, kind))[0]
 
     async def sorted_out(self, table: str, kind: type[T]) -> tuple[dict[str, T], dict[str, Damaged]]:
         """The readable records of a table, and the unreadable ones, by key. A record is unreadable only together with
-        its second copy. Unreadable records stay in the file until their key is written or removed."""
+        its mirror copy. Unreadable records stay in the file until their key is written or removed."""
         decode = _decoder(kind).decode
         good: dict[str, T] = {}
         bad: dict[str, Damaged] = {}

@@ -1,4 +1,4 @@
-"""Rebuilds a missing, damaged or outdated database of records from the records' second copies (`mirror.py`).
+"""Rebuilds a missing, damaged or outdated database of records from the records' mirror copies (`mirror.py`).
 
 The old file is kept beside the new file, as `engine.db.damaged-<time>` or `engine.db.older-<time>`. The new file gets
 its name last, so a crash during the rebuild does no harm: the next start begins again.
@@ -41,7 +41,7 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True):
     found: Mapping[str, int] = {}
     """Number of recovered records, by table."""
     unreadable: Sequence[str] = ()
-    """Unreadable second copies."""
+    """Unreadable mirror copies."""
     whole: bool = False
     """No record is missing, or an operator has accepted the loss (`settle`). Until then the engine removes nothing only
     for lack of a record."""

@@ -1,5 +1,5 @@
-"""Changes of records that the disk has refused. They wait in memory until the database takes them, and in a file on
-another disk, where the next daemon finds them.
+"""Spools the changes of records that the disk has refused. They wait in memory until the database takes them, and in a
+file on another disk, where the next daemon finds them.
 """
 
 from __future__ import annotations

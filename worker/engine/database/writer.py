@@ -1,4 +1,4 @@
-"""The blocking side of an engine's records: the database, the second copies, and changes that came too early for a full
+"""The blocking side of an engine's records: the database, the mirror copies, and changes that came too early for a full
 disk. Only a single thread calls it."""
 
 from __future__ import annotations
@@ -126,14 +126,14 @@ class Writer:
         except sqlite3.Error as error:
             if not database.is_damage(error):
                 raise
-            self.flush()  # the rebuild reads the second copies
+            self.flush()  # the rebuild reads the mirror copies
             self.db.close()
             self._connect()
             database.write(self.db, changes, self._sequence + 1, synced=synced)
         self._sequence += synced
 
     def flush(self) -> None:
-        """Write all due second copies."""
+        """Write all due mirror copies."""
         self._filing.flush(self._sequence)
 
     def look(self, table: str, after: str, damaged: Collection[str]) -> str:
@@ -141,7 +141,7 @@ class Writer:
         return self._filing.look(self.db, table, after, damaged)
 
     def copy(self, table: str, key: str) -> bytes | None:
-        """The second copy of a record; None for an unreadable copy."""
+        """The mirror copy of a record; None for an unreadable copy."""
         return self._copies.get(table, key)
 
     def rows(self, table: str) -> list[tuple[str, bytes]]:
@@ -149,7 +149,7 @@ class Writer:
         return self._late.over(table, database.rows(self.db, table))
 
     def strays(self, table: str) -> list[Copy]:
-        """Second copies without a record."""
+        """Mirror copies without a record."""
         known = {key for key, _ in self.rows(table)}
         return [copy for copy in self._copies.of(table) if isinstance(copy, Copy) and copy.key not in known]
 

@@ -1,4 +1,4 @@
-"""The engine's event bus: every room publishes, GET /events and the engine itself subscribe.
+"""The engine's event bus: every package publishes, GET /events and the engine itself subscribe.
 
 Invariants: every subscriber sees all messages in the order of their publication, with times that never go back. No
 message is dropped silently: a subscriber who falls behind the limit gets an error, and is ended.
@@ -87,7 +87,7 @@ class Subscription:
 
 
 class EventBus:
-    """Satisfies `parts.Events`. Used from the event loop only."""
+    """Satisfies `interfaces.Events`. Used from the event loop only."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
@@ -97,7 +97,7 @@ class EventBus:
         self._muted: set[str] = set()
 
     def mute(self, container_id: str) -> None:
-        """Tell nothing of a container, neither of its networks and volumes, until `unmute`."""
+        """Emit no events for a container, neither of its networks and volumes, until `unmute`."""
         self._muted.add(container_id)
 
     def unmute(self, container_id: str) -> None:
@@ -107,8 +107,8 @@ class EventBus:
     def publish(
         self, kind: str, action: str, actor_id: str, attributes: Mapping[str, str], scope: str = "local"
     ) -> None:
-        """Tell everybody. `kind` is container, image, network, volume, daemon or plugin; of a swarm also service and
-        node."""
+        """Send an event to all subscribers. `kind` is container, image, network, volume, daemon or plugin; of a swarm
+        also service and node."""
         if actor_id in self._muted or attributes.get("container") in self._muted:
             return
         now = max(self.clock.now_ns(), self._last_ns + 1)

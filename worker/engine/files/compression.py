@@ -1,4 +1,4 @@
-"""Reading compressed layers. The first bytes tell the format; a manifest's claim does not count.
+"""Reading compressed layers. The first bytes determine the format; a manifest's claim does not count.
 
 gzip (isal), zstd, bzip2, xz, or none, as Docker accepts. No program is started to inflate anything.
 """

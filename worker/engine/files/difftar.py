@@ -23,7 +23,7 @@ _KEPT_XATTRS = ("security.capability", "user.")
 
 
 class Layer:
-    """Figures of a written layer."""
+    """Metrics of a written layer."""
 
     def __init__(self) -> None:
         self.entries = 0

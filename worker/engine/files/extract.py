@@ -50,7 +50,7 @@ class ExtractOptions(msgspec.Struct, frozen=True):
     """A path inside the root: everything is unpacked below. Links still resolve in the root. The directory itself is
     not changed."""
     may_fill: bool = False
-    """The disk is the user's to fill, as by a program in his container. Otherwise some room is kept free."""
+    """The disk is the user's to fill, as by a program in his container. Otherwise some space is kept free."""
 
 
 class Extracted(msgspec.Struct):
@@ -88,7 +88,7 @@ def extract(source: Readable, root: int, options: ExtractOptions = _PLAIN) -> Ex
     Raises:
         InvalidArgument: the archive is malformed or hostile; the error names the member. Written files stay below
             `root`.
-        OSError: the disk fails, or the next file would take room that is kept free.
+        OSError: the disk fails, or the next file would take space that is kept free.
     """
     return _Extraction(root, options).run(TarReader(source))
 

@@ -1,7 +1,7 @@
-"""Room on the disk for what comes from outside: layers, archives and build contexts may not take the last of it.
+"""Free disk space for what comes from outside: layers, archives and build contexts may not take the last of it.
 
 Containers, records and logs need that last part. A small archive can hold files of any size, so the sizes in its
-headers are compared with the free room before a byte is written.
+headers are compared with the free space before a byte is written.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def kept(size: int) -> int:
 
 
 class FreeSpace:
-    """The free room on the disk of a directory or an open file, for one writer."""
+    """The free space on the disk of a directory or an open file, for one writer."""
 
     def __init__(self, path: Path | int) -> None:
         self._target = path

@@ -1,4 +1,4 @@
-"""Disk use of directory trees."""
+"""Disk usage of directory trees."""
 
 from __future__ import annotations
 

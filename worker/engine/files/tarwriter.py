@@ -2,7 +2,7 @@
 
 Invariant: nothing outside the root is read, whatever processes inside rename or link meanwhile. Directories are opened
 by openat2 below the root, other members by one name in their directory, and links are never followed. Memory holds one
-piece of the stream; names that the format has no room for go into pax headers.
+piece of the stream; names that the format has no space for go into pax headers.
 """
 
 from __future__ import annotations

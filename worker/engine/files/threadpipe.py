@@ -129,7 +129,7 @@ async def incoming(body: AsyncIterator[bytes], name: str) -> AsyncIterator[Incom
                 try:
                     yield Incoming(source, thread)
                 finally:
-                    # A sender stopped half way may not hear the answer.
+                    # A sender stopped half way may not hear the response.
                     if not isinstance(sys.exc_info()[1], asyncio.CancelledError):
                         await thread.run(_drain, source)
             finally:

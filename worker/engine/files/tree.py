@@ -221,7 +221,7 @@ def _copy_file(
             if info.st_blocks * _STAT_BLOCK < info.st_size:
                 _copy_around_holes(reader, writer, info.st_size)
             else:
-                chunk = min(info.st_size + 1, _COPY_CHUNK)  # room for a megabyte costs more than a small file
+                chunk = min(info.st_size + 1, _COPY_CHUNK)  # a buffer of a megabyte costs more than a small file
                 while data := os.read(reader, chunk):
                     write_all(writer, data)
                     if len(data) < chunk:

@@ -97,7 +97,7 @@ class _Statement(msgspec.Struct):
 
 
 def statements_in(attached: Attached) -> list[Attestation]:
-    """The statements of a manifest, to write them anew. Layers that are no statements are passed over."""
+    """The statements of a manifest, to write them again. Layers that are no statements are passed over."""
     found = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):

@@ -1,5 +1,5 @@
-"""What goes along with names beside their images: attestations, each predicate a blob, and the documents that images
-came with. The name's record says which blobs these are."""
+"""Stores what a tag has besides its images: attestations, each predicate a blob, and the original index and manifests.
+The name's record says which blobs these are."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ class BlobWriter:
         return self._file
 
     def expect(self, size: int) -> None:
-        """Say how large the blob will be. Raises OSError if the disk has no room for the blob."""
+        """Say how large the blob will be. Raises OSError if the disk has no space for the blob."""
         FreeSpace(self._store.temporary).take(size)
 
     def arriving(self) -> GrowingFile:
@@ -64,7 +64,8 @@ class BlobWriter:
         """Append."""
         with self._lock:
             file = self._open()
-            if self.size // _STEP != (self.size + len(data)) // _STEP:  # small ones are written while there is any room
+            # small ones are written while there is any free space
+            if self.size // _STEP != (self.size + len(data)) // _STEP:
                 begin_writeback(file.fileno())
                 FreeSpace(file.fileno()).take(0)
             written = file.write(data)

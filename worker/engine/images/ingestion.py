@@ -18,11 +18,11 @@ from worker.engine.images.model import ImageConfig, Index, LayerRecord, parse_co
 from worker.engine.images.reference import Reference
 
 Progress = Callable[[int], None]
-"""Told how many compressed bytes were read so far."""
+"""Called with how many compressed bytes were read so far."""
 
 
 class LayerUnpacker(Protocol):
-    """Makes layers of blobs, in the eyes of an ingestion (`unpacking.Unpacker`)."""
+    """Makes layers of blobs, as seen by an ingestion (`unpacking.Unpacker`)."""
 
     async def unpack(
         self,
@@ -36,7 +36,7 @@ class LayerUnpacker(Protocol):
 
 
 class LayerStore(Protocol):
-    """The store, in the eyes of an ingestion (`store.ImageStore`)."""
+    """The store, as seen by an ingestion (`store.ImageStore`)."""
 
     pins: Counter[str]
     disk: Pool

@@ -1,7 +1,7 @@
 """Loading an archive of images (`docker load`) during its arrival.
 
 Every file of the archive becomes a blob as it passes, and possible layers are unpacked meanwhile. The manifest comes
-last and tells the files apart. Invariant: files without a place in an image are removed at the end.
+last and tells the files apart. Invariant: files that belong to no image are removed at the end.
 """
 
 from __future__ import annotations
@@ -174,7 +174,7 @@ def _for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[Arc
 
 
 class _Progress:
-    """Tells how far a layer is, now and then."""
+    """Reports a layer's progress, now and then."""
 
     def __init__(self, layer: Part, report: Report) -> None:
         self._layer = layer

@@ -83,7 +83,7 @@ def parse_manifest(raw: bytes, sent_as: str = "") -> Manifest:
     read the document the other way (CVE-2021-41190).
 
     Args:
-        sent_as: the media type of the answer.
+        sent_as: the media type of the response.
     """
     manifest = documents.decode(raw, Manifest, "manifest")
     if manifest.schemaVersion != 2:

@@ -11,7 +11,7 @@ from worker.engine.images.model import Index, platform_of
 
 
 class Manifests:
-    """For one answer."""
+    """For one response."""
 
     def __init__(self, index: Index, config_size: Callable[[str], int]) -> None:
         """`config_size`: returns the bytes of an image's configuration."""

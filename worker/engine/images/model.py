@@ -357,7 +357,7 @@ class Index:
             record = self.images.get(full)
             if record is not None and not record.removed:
                 return full
-            # a push or pull has told the user this digest of an index or manifest
+            # a push or pull has shown the user this digest of an index or manifest
             return next((image for name, image in self.references.items() if name.endswith(f"@{full}")), None)
         reference: Reference | None
         try:

@@ -1,4 +1,4 @@
-"""Which image a name stands for on a platform that the client asks for. Pure."""
+"""Finds the image of a reference that matches a requested platform. Pure."""
 
 from __future__ import annotations
 

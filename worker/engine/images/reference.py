@@ -1,7 +1,7 @@
 """Image names: parsing, Docker's normal form, and the familiar form for users. Pure.
 
 Invariant: a `Reference` is always in normal form (`docker.io/library/busybox:latest`); the familiar form
-(`busybox:latest`) exists only in answers. Grammar: the distribution reference grammar, followed by v1.24 clients.
+(`busybox:latest`) exists only in responses. Grammar: the distribution reference grammar, followed by v1.24 clients.
 """
 
 from __future__ import annotations

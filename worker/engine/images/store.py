@@ -67,7 +67,7 @@ class ImageStore:
         *,
         container_running: Callable[[str], bool] | None = None,
     ) -> None:
-        """`container_running` tells whether a holder is running; without it every holder counts as running."""
+        """`container_running` returns whether a holder is running; without it every holder counts as running."""
         self._records = records
         self._events = events
         self._clock = clock
@@ -136,7 +136,7 @@ class ImageStore:
         return await self.resolve(found) if found is not None else view
 
     def stands_on(self, image_id: str, among: Collection[str]) -> bool:
-        """See `parts.Images.stands_on`."""
+        """See `interfaces.Images.stands_on`."""
         return image_id in self.index.images and bool(self.index.ancestor(image_id, among))
 
     async def hold(self, image_id: str, holder: str, *, fleeting: bool = False) -> None:
@@ -165,7 +165,7 @@ class ImageStore:
         await self.collect()
 
     async def reconcile(self, holders: Mapping[str, str], unknown: Collection[str] = ()) -> None:
-        """See `parts.Images.reconcile`."""
+        """See `interfaces.Images.reconcile`."""
         for holder, image in holders.items():
             if image in self.index.images and holder not in self.index.holds.get(image, ()):
                 await self.hold(image, holder)
@@ -464,7 +464,7 @@ class ImageStore:
                 changes.append(Put(IMAGES, image, record))
             else:
                 changes.append(Delete(IMAGES, image))
-        await self._writeback.write(*changes, happened=True)  # on a full disk, a removal makes room
+        await self._writeback.write(*changes, happened=True)  # on a full disk, a removal frees space
         for reference in untag:
             old = self.index.blobs_of(str(reference))
             self.index.forget(str(reference))

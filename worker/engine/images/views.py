@@ -1,4 +1,4 @@
-"""Images in the eyes of users: list, inspect, history. Pure functions over the index (v1.24 section 3.2)."""
+"""Images as seen by users: list, inspect, history. Pure functions over the index (v1.24 section 3.2)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def list_images(
         every: also images that are only parents of other images.
         name: the older `filter` parameter: a repository name, with or without a tag; "" is all.
         now_ns: the end of durations in the filter `until`.
-        shared: tell the bytes shared with other images.
+        shared: report the bytes shared with other images.
 
     Raises: NotFound for an unknown image in `before` or `since`, InvalidArgument for an impossible filter value.
     """

@@ -29,7 +29,7 @@ class Follow(msgspec.Struct, frozen=True):
     ended: asyncio.Event | None = None
     """Set when nothing more will be written. The follower then reads the rest, and ends."""
     directories: Directories | None = None
-    """Tells the follower of changes. Without it, the follower looks again and again."""
+    """Notifies the follower of changes. Without it, the follower looks again and again."""
 
     def over(self) -> bool:
         return self.ended is not None and self.ended.is_set()

@@ -25,7 +25,7 @@ END_AFTER_MISSING = 3
 
 
 class Cursor(msgspec.Struct, frozen=True):
-    """A place between two entries, valid beyond the life of the reading process."""
+    """A position between two entries, valid beyond the life of the reading process."""
 
     inode: int
     offset: int

@@ -27,11 +27,11 @@ class AddressRequest(msgspec.Struct, frozen=True):
 
 
 class AddressError(NamedTuple):
-    """The fault of a wish, in Docker's words."""
+    """What is wrong with a requested address, in Docker's words."""
 
     now: str
     once: str
-    """As clients of API 1.24 are told."""
+    """The text for clients of API 1.24."""
 
 
 def requested(record: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore) -> AddressRequest:
@@ -130,7 +130,7 @@ def _link_local(record: NetworkRecord | None, text: str) -> str:
 
 
 def check_mac(text: str) -> str:
-    """A unicast hardware address in lower case. Raises InvalidArgument."""
+    """A unicast MAC address in lower case. Raises InvalidArgument."""
     if not _MAC.fullmatch(text) or int(text[:2], 16) & 1:
         raise InvalidArgument(f"{text} is not a valid mac address")
     return text.replace("-", ":").lower()

@@ -1,4 +1,5 @@
-"""The facade of networking: satisfies `parts.Networks`, backs the /networks endpoints, and is told by the managers."""
+"""The facade of networking: satisfies `interfaces.Networks`, backs the /networks endpoints, and receives the managers'
+changes."""
 
 from __future__ import annotations
 
@@ -151,8 +152,8 @@ class NetworkController:
     # --- the swarm --------------------------------------------------------------------------------------------
 
     def follow(self, managers: Managers, refresh_description: Callable[[], None]) -> None:
-        """Get places on the swarm's networks from `managers`. `refresh_description` sends them this node's description again,
-        when the node has new keys for encrypted networks."""
+        """Request attachments to the swarm's networks from `managers`. `refresh_description` sends them this node's
+        description again, when the node has new keys for encrypted networks."""
         self._attachments.managers = managers
         self._esp.announce = refresh_description
 
@@ -220,7 +221,7 @@ class NetworkController:
 
     @property
     def attached(self) -> DurationHistogram:
-        """How long containers' places took to make."""
+        """How long it took to attach containers."""
         return self._attaching.attached
 
     @property
@@ -229,36 +230,36 @@ class NetworkController:
         return self._attaching.detached
 
     async def check(self, request: NetworkRequest) -> None:
-        """See `parts.Networks.check`."""
+        """See `interfaces.Networks.check`."""
         validate.check_texts(request)
         validate.check(self._attachments.known(request), self._catalog, self._config)
 
     def expect(self, request: NetworkRequest) -> None:
-        """See `parts.Networks.expect`."""
+        """See `interfaces.Networks.expect`."""
         if request.userns is None and request.mode != model.HOST and not request.mode.startswith("container:"):
             self._kernel.spares.expect()
 
     async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None] = lambda _: None) -> Sandbox:
-        """See `parts.Networks.attach`."""
+        """See `interfaces.Networks.attach`."""
         return await self._attaching.attach(request, placed)
 
     async def detach(self, container_id: str) -> None:
-        """See `parts.Networks.detach`."""
+        """See `interfaces.Networks.detach`."""
         await self._attaching.detach(container_id)
 
     async def sandbox(self, container_id: str) -> Sandbox | None:
-        """See `parts.Networks.sandbox`."""
+        """See `interfaces.Networks.sandbox`."""
         return self._sandbox_store.view(container_id)
 
     @property
     def edition(self) -> int:
-        """See `parts.Networks.edition`."""
+        """See `interfaces.Networks.edition`."""
         return self._catalog.edition
 
     def at_rest(
         self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
-        """See `parts.Networks.at_rest`."""
+        """See `interfaces.Networks.at_rest`."""
         found = {}
         for ref, settings in requested.items():
             network = self._catalog.networks.get(ref) or self._catalog.named(ref)
@@ -266,7 +267,7 @@ class NetworkController:
         return found
 
     async def reconcile(self, running: Sequence[str]) -> None:
-        """See `parts.Networks.reconcile`."""
+        """See `interfaces.Networks.reconcile`."""
         await self._restoring.reconcile(set(running))
         await self._kernel.port_proxy.begin(self._published())
         await self._overlays.take_up()
@@ -275,14 +276,14 @@ class NetworkController:
         self._resolver_files.start()
 
     async def rename(self, container_id: str, name: str) -> None:
-        """See `parts.Networks.rename`."""
+        """See `interfaces.Networks.rename`."""
         await self._live.rename(container_id, name)
         record = self._sandbox_store.get(container_id)
         if record is not None:
             self._attachments.renamed(record)
 
     async def connect(self, container_id: str, network: str, settings: EndpointSettings) -> EndpointSettings:
-        """See `parts.Networks.connect`."""
+        """See `interfaces.Networks.connect`."""
         try:
             settings = await self._attachments.attach_one(network, self._sandbox_store.running(container_id), settings)
             await self._administration.make_gateway([self._catalog.resolve(network)])
@@ -291,14 +292,14 @@ class NetworkController:
             self._attachments.done(container_id)
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None:
-        """See `parts.Networks.disconnect`."""
+        """See `interfaces.Networks.disconnect`."""
         await self._live.disconnect(container_id, network, force=force)
         self._attachments.tidy()
 
     # --- the API ----------------------------------------------------------------------------------------------
 
     def precheck(self, body: NetworkCreate) -> None:
-        """Raises the errors that dockerd tells before those of a swarm."""
+        """Raises the errors that dockerd reports before those of a swarm."""
         self._catalog.precheck(body)
 
     async def create(self, body: NetworkCreate) -> NetworkCreated:

@@ -1,4 +1,4 @@
-"""Shared parts of the network controller."""
+"""The dependencies shared by the parts of the network controller."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Options of a container's place on a network (`DriverOpts`). Pure."""
+"""Options of a container's endpoint on a network (`DriverOpts`). Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Sysctl(NamedTuple):
 
 
 def interface(options: Mapping[str, str]) -> str:
-    """The wished name of the container's link; empty for a name of the engine's choice. Raises InvalidArgument."""
+    """The requested name of the container's link; empty for a name of the engine's choice. Raises InvalidArgument."""
     name = options.get(OPTION_INTERFACE, "")
     if name:
         check_link_name(f"invalid {OPTION_INTERFACE}", name)

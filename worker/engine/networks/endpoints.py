@@ -116,7 +116,7 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
 
 
 def _mac_by(identity: str) -> str:
-    """A local hardware address out of an id in hexadecimal."""
+    """A local MAC address out of an id in hexadecimal."""
     return ":".join(("02", *(identity[at : at + 2] for at in range(0, 10, 2))))
 
 

@@ -1,7 +1,7 @@
-"""Where a published port of a service answers on this host. Pure.
+"""The addresses of this host on which a service's published port listens. Pure.
 
 IPv4 connections are redirected by rules. IPv6 connections have no way to tasks, whose addresses on the ingress network
-are IPv4. So they end in the relay, as do the connections that need a PROXY protocol header.
+are IPv4. So they end in the proxy, as do the connections that need a PROXY protocol header.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
 
 
 def number(location: ListenAddress) -> int:
-    """The relay's number for its listening socket: for ANY the port, as in earlier releases."""
+    """The proxy's number for its listening socket: for ANY the port, as in earlier releases."""
     address, port = location
     known = int(IPv6Address(address)) | _IPV6 if ":" in address else int(IPv4Address(address))
     return known << _PORT_BITS | port

@@ -1,4 +1,4 @@
-"""The records of networks and of containers' places on networks. Durable before anything is built.
+"""The records of networks and of containers' endpoints on networks. Durable before anything is built.
 
 A sandbox's record names everything made for the sandbox in the kernel (namespace, links, ports): whoever holds the
 record can take everything away again.
@@ -23,7 +23,7 @@ GATEWAY_NETWORK = "docker_gwbridge"
 """The bridge between containers on overlays and the world, also for the routing mesh. Containers have no names on the
 bridge: containers that share the bridge have nothing to do with each other."""
 INGRESS_SANDBOX = "ingress-sbox"
-"""The container id in the sandbox of the routing mesh's gate."""
+"""The container ID of the ingress sandbox."""
 
 HOST, NONE, CONTAINER, BRIDGE = "host", "none", "container", "bridge"
 """Modes of sandboxes. `bridge` stands for any network but host and none."""
@@ -222,7 +222,7 @@ class PublishedPort(Record, kw_only=True, frozen=True):
 
 
 class SandboxRecord(Record, kw_only=True, frozen=True):
-    """A running container's place in the network."""
+    """A running container's network namespace and endpoints."""
 
     id: str
     container_id: str

@@ -1,4 +1,4 @@
-"""Texts from users on their way into lines: in files of containers, and in answers about names. Pure."""
+"""Sanitizes users' text before it is written to a container's files or to DNS responses. Pure."""
 
 from __future__ import annotations
 

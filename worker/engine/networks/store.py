@@ -165,7 +165,7 @@ class NetworkStore:
         )
 
     def precheck(self, body: NetworkCreate) -> None:
-        """Raises the errors that dockerd tells before those of a swarm."""
+        """Raises the errors that dockerd reports before those of a swarm."""
         self.check_name(body)
         if body.config_only:
             configonly.check(body)

@@ -47,8 +47,7 @@ def _config_of(network: str) -> Iterator[None]:
 
 
 def check_settings(settings: EndpointSettings) -> None:
-    """Check the hardware address, the links and the names that a container wishes on a network. Raises
-    InvalidArgument."""
+    """Check the MAC address, the links and the names that a container requests on a network. Raises InvalidArgument."""
     if settings.mac_address:
         try:
             addresses.check_mac(settings.mac_address)
@@ -69,7 +68,7 @@ def check(
     """Check networks, addresses, name servers and ports. Answers the networks to join.
 
     Args:
-        stored: the container exists. Earlier releases took aliases on the default bridge, and any wish on `host` and
+        stored: the container exists. Earlier releases took aliases on the default bridge, and any setting on `host` and
             `none`: such containers must start.
     """
     try:

@@ -2,7 +2,7 @@
 
 A plugin is a socket `NAME.sock` or `NAME/NAME.sock` in /run/docker/plugins, a file `NAME.spec` (an address) or
 `NAME.json` (`Addr`, `TLSConfig`) in /etc/docker/plugins or /usr/lib/docker/plugins, or a plugin run by this engine
-(worker.engine.plugins), whose paths are relative to its own root. Every call looks the plugin up anew: a restarted
+(worker.engine.plugins), whose paths are relative to its own root. Every call looks the plugin up again: a restarted
 plugin is found again, and a missing plugin is an error with its address, never an endless wait. Before its first use, a
 plugin gets some time to appear: after a start of the host, daemon and plugins come up side by side.
 """
@@ -134,7 +134,7 @@ class Finder:
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def driver(self, name: str, kind: Kind = VOLUME) -> Plugin:
-        """The plugin of this name, after the handshake. Raises as `find`; Internal without an answer."""
+        """The plugin of this name, after the handshake. Raises as `find`; Internal without a response."""
         plugin = self.find(name, kind)
         if self._managed is not None:
             await self._managed.ready(name)

@@ -56,7 +56,7 @@ class Activation(Api):
 
 
 class Failure(Api):
-    """The common part of all answers."""
+    """The common part of all responses."""
 
     err: str | None = ""
 
@@ -107,7 +107,7 @@ class Plugin:
         self._handshake = handshake
 
     async def activate(self) -> bool:
-        """The handshake; returns whether the plugin is of its kind. Raises Internal without an answer."""
+        """The handshake; returns whether the plugin is of its kind. Raises Internal without a response."""
         if not self._handshake:
             return True
         response = await self.post("Plugin.Activate", None, ASK_S, Activation)
@@ -150,7 +150,7 @@ class Plugin:
 
 
 def _read_json(raw: bytes, kind: type[T]) -> T:
-    """A plugin's answer. All fields may be absent, and null is an empty answer."""
+    """A plugin's response. All fields may be absent, and null is an empty response."""
     return kind() if raw.strip() == b"null" else lenient.decode(raw, kind)
 
 

@@ -110,8 +110,8 @@ class Artifacts:
         auth: AuthConfig | None,
         report: Report,
     ) -> str:
-        """Bring the plugin here, if its wishes are exactly the `granted` ones (None: any); returns its digest. Raises
-        InvalidArgument for other wishes, else as `Puller.pull`."""
+        """Pull the plugin, if its requested privileges are exactly the `granted` ones (None: any); returns its digest.
+        Raises InvalidArgument for other privileges, else as `Puller.pull`."""
         reference = reference.tagged()
         if granted is not None:  # checked before the whole plugin is fetched in vain
             check_granted(reference.familiar(), await self.remote_config(reference, auth), granted)

@@ -18,8 +18,7 @@ class Verdict(Api):
 
 
 class AuthorizationPlugins:
-    """Satisfies `api.server.authorization.AuthzMiddleware`. The plugins are looked up for each request
-    anew."""
+    """Satisfies `api.server.authorization.AuthzMiddleware`. The plugins are looked up for each request again."""
 
     def __init__(self, names: Sequence[str], finder: Finder | None = None) -> None:
         self._names = tuple(dict.fromkeys(names))

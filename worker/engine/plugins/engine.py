@@ -1,7 +1,7 @@
 """Plugins of this host: installed, enabled, found by their users, disabled, removed (v1.24 section 3.6).
 
-Invariants: a plugin's record has the wished state, and is durable before the answer. After any crash `start_up` makes
-the records true: enabled plugins run (a process from before is taken up), disabled plugins do not, and leftovers
+Invariants: a plugin's record has the requested state, and is durable before the response. After any crash `start_up`
+makes the records true: enabled plugins run (a process from before is taken up), disabled plugins do not, and leftovers
 without a record are removed. Changes of a plugin take turns.
 """
 
@@ -205,8 +205,8 @@ class Plugins:
         return privileges(await self._artifacts.remote_config(_parse(remote).tagged(), auth))
 
     async def pull_first(self, name: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
-        """Install a plugin in the way of 1.24: the request grants all of the plugin's wishes, and the answer lists
-        them.
+        """Install a plugin in the way of 1.24: the request grants all of the plugin's requested privileges, and the
+        response lists them.
 
         Raises: Internal for an impossible name and for an existing plugin (v1.24 has 500 for both), else as
         `Puller.pull`. Nothing is left then.
@@ -223,8 +223,8 @@ class Plugins:
     ) -> None:
         """Install a plugin from its registry as `name`, disabled.
 
-        Raises: Internal for an impossible name, Conflict for an existing plugin, InvalidArgument if the plugin's wishes
-        differ from `granted`, else as `Puller.pull`. Nothing is left then.
+        Raises: Internal for an impossible name, Conflict for an existing plugin, InvalidArgument if the plugin's
+        requested privileges differ from `granted`, else as `Puller.pull`. Nothing is left then.
         """
         await self._pull(_parse(remote), _parse(name), granted, auth, report)
 

@@ -1,4 +1,4 @@
-"""A plugin's wishes for permissions, and a user's grant. Pure."""
+"""The privileges that a plugin requests, and a user's grant. Pure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def privileges(config: PluginConfig) -> list[PluginPrivilege]:
 
 
 def check_granted(name: str, config: PluginConfig, granted: Sequence[PluginPrivilege]) -> None:
-    """Raises InvalidArgument with the difference between the plugin's wishes and the grant."""
+    """Raises InvalidArgument with the difference between the plugin's requested privileges and the grant."""
     requested, given = _counted(privileges(config)), _counted(granted)
     if requested != given:
         parts = (("not granted", requested - given), ("not asked for", given - requested))

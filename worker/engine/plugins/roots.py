@@ -69,6 +69,6 @@ def remove(paths: PluginPaths) -> None:
 
 def mounts_below(directory: Path) -> list[Path]:
     """Mount points at or below a directory, in the order of mounting, each as often as it is mounted. As paths below
-    `directory`, although the kernel tells paths without symbolic links."""
+    `directory`, although the kernel reports paths without symbolic links."""
     real = directory.resolve()
     return [directory / target.relative_to(real) for target in mounts.mount_points() if target.is_relative_to(real)]

@@ -1,4 +1,4 @@
-"""Plugins in the eyes of clients. Pure."""
+"""Plugins as seen by clients. Pure."""
 
 from __future__ import annotations
 

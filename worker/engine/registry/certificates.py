@@ -1,7 +1,7 @@
-"""Certificates of registries, in Docker's place: `/etc/docker/certs.d/HOST[:PORT]/`.
+"""Certificates of registries, in Docker's directory: `/etc/docker/certs.d/HOST[:PORT]/`.
 
 `*.crt` are trusted authorities beside the system's own, `NAME.cert` with `NAME.key` is our certificate for a registry
-that asks for one. The files are read anew for every session, so a new file needs no restart. Blocking.
+that asks for one. The files are read again for every session, so a new file needs no restart. Blocking.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Client of the registry protocol (OCI distribution spec 1.1; Docker's token authentication).
 
-Invariant: a blob or manifest requested by digest is handed on only with this digest. Credentials go only to their own
+Invariant: a blob or manifest requested by digest is returned only with this digest. Credentials go only to their own
 registry and to its token service: never to a mirror, and never from a verified registry down to plain HTTP.
 """
 
@@ -167,7 +167,7 @@ class Repository:
                 async with self.request("HEAD", self.url(f"manifests/{reference}"), _MANIFESTS) as response:
                     return response.headers.get("Docker-Content-Digest", "")
             except RegistryError:
-                return ""  # only the answer to a GET has the reason
+                return ""  # only the response to a GET has the reason
 
         return await self.retried(ask)
 
@@ -185,7 +185,7 @@ class Repository:
 
     @asynccontextmanager
     async def open_blob(self, digest: str, offset: int) -> AsyncIterator[tuple[aiohttp.StreamReader, int]]:
-        """A blob's bytes from `offset`, and where the answer really begins (0 when ranges are not supported)."""
+        """A blob's bytes from `offset`, and where the response really begins (0 when ranges are not supported)."""
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with self.request("GET", self.url(f"blobs/{digest}"), headers) as response:
             yield response.content, offset if response.status == 206 else 0
@@ -193,7 +193,7 @@ class Repository:
     # --- for pushes ---
 
     async def check(self) -> None:
-        """Raises Upstream unless a registry answers. Called before anything is told or sent."""
+        """Raises Upstream unless a registry answers. Called before anything is reported or sent."""
 
         async def ask() -> None:
             base = str(self.endpoint.base).rstrip("/")
@@ -288,7 +288,7 @@ def silence(longest_s: float | None) -> aiohttp.ClientTimeout:
 
 
 def _watched_socket(address: aiohttp.AddrInfoType) -> socket.socket:
-    """A socket that notices a dead registry, however long the answer may take."""
+    """A socket that notices a dead registry, however long the response may take."""
     family, kind, protocol, *_ = address
     made = socket.socket(family, kind, protocol)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -24,14 +24,14 @@ _KINDS: dict[int, type[ShoalError]] = {401: Unauthorized, 403: Forbidden, 404: N
 
 async def distribution(reference: Reference, auth: AuthConfig | None, config: RegistryConfig) -> Distribution:
     """Digest and platforms, from the mirrors first. Raises Unauthorized, Forbidden and NotFound by the registry's
-    answer, and Upstream if no endpoint can be reached."""
+    response, and Upstream if no endpoint can be reached."""
     refused: ShoalError | None = None
     for endpoint in await endpoints(reference, config):
         try:
             async with Repository(endpoint, reference.path, auth, config) as repository:
                 return await _ask(repository, reference)
         except ShoalError as error:
-            # The answer of a registry says more than a later failed connection.
+            # The response of a registry says more than a later failed connection.
             if refused is None or type(error) is not Upstream:
                 refused = error
             if type(error) is not Upstream and not endpoint.mirror:

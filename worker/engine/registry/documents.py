@@ -19,7 +19,7 @@ _ATTACHED_MAX = 10
 
 
 class Indexed(msgspec.Struct, frozen=True):
-    """An image's place in an index."""
+    """An image's entry in an index."""
 
     index: bytes
     manifest: bytes

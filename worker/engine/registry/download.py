@@ -70,7 +70,7 @@ class LayerFetcher:
     async def fetch_in_turn(
         self, content_store: BlobStore, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
     ) -> None:
-        """Download in parallel, and unpack in turn: only an unpacked layer tells the name of the next."""
+        """Download in parallel, and unpack in turn: only an unpacked layer determines the name of the next."""
         async with self._transfer(content_store, ingestion, report) as transfer:
             for layer in layers:
                 transfer.begin(layer)

@@ -14,7 +14,7 @@ class Reader(Protocol):
 
 
 class BlobStore(Protocol):
-    """A place for the layers of caches, such as GitHub's cache service (`actionscache.ActionsCache`)."""
+    """Storage for the layers of caches, such as GitHub's cache service (`ghaclient.ActionsCache`)."""
 
     def open_blob(self, digest: str, offset: int) -> AbstractAsyncContextManager[tuple[Reader, int]]: ...
 
@@ -28,7 +28,7 @@ class BlobStore(Protocol):
 
 
 class ContentStore(BlobStore, Protocol):
-    """A place for whole caches: a registry's repository (`client.Repository`), or a directory of a build's client."""
+    """Storage for whole caches: a registry's repository (`client.Repository`), or a directory of a build's client."""
 
     async def manifest(self, reference: str) -> tuple[bytes, str, str]: ...
 

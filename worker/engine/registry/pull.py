@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 
 class ResolvedImage(msgspec.Struct, frozen=True):
-    """The registry's answer about an image."""
+    """The registry's response about an image."""
 
     manifest: Manifest
     config: bytes

@@ -1,4 +1,4 @@
-"""Answers of registries: bodies, addresses, and errors in familiar words."""
+"""Registry responses: bodies, URLs, and errors in Docker's wording."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from worker.engine.registry.urls import exact
 
 
 class RegistryError(Upstream):
-    """An unsuccessful answer of a registry; `explain` has the words for users."""
+    """An unsuccessful response of a registry; `explain` has the words for users."""
 
     def __init__(self, status: int, code: str, message: str, wait_s: float = 0) -> None:
         """`wait_s`: how long the registry asks its clients to wait."""
@@ -31,7 +31,7 @@ class RegistryError(Upstream):
 
 
 def address_of(text: str) -> URL:
-    """An address from a registry's answer. Raises Upstream for a malformed address."""
+    """An address from a registry's response. Raises Upstream for a malformed address."""
     try:
         return exact(text)
     except ValueError as error:

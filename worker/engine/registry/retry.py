@@ -1,4 +1,4 @@
-"""Repeats what other people's servers have refused for the moment."""
+"""Retries requests that an external server has refused temporarily."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 _RETRY_DELAY_MAX_S = 30
 _WAIT_MAX_S = 120
-"""A registry that asks for more patience has refused: its limits last for hours."""
+"""A registry that asks for a longer wait has refused: its limits last for hours."""
 _TRANSIENT = (408, 429, 500, 502, 503, 504)
 
 
@@ -32,7 +32,7 @@ async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, an
             asked_s = error.wait_s
             log.info("registry asks for patience status=%d attempt=%d", error.status, attempt)
         except Upstream:
-            # A registry without any answer is not asked five times: the next endpoint may be quicker.
+            # A registry without any response is not asked five times: the next endpoint may be quicker.
             if attempt == config.attempts or not answered():
                 raise
             asked_s = 0

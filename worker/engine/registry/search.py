@@ -66,7 +66,7 @@ async def search(
     auth: AuthConfig | None,
     config: RegistryConfig,
 ) -> list[SearchResult]:
-    """The index's answers for `term`; `host/term` asks the registry `host`.
+    """The index's responses for `term`; `host/term` asks the registry `host`.
 
     Raises: InvalidArgument (term, limit, filters), Upstream for an unreachable index.
     """

@@ -1,4 +1,4 @@
-"""Web addresses, as users and servers write them. Pure."""
+"""URLs, as users and servers write them. Pure."""
 
 from __future__ import annotations
 

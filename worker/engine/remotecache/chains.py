@@ -1,7 +1,7 @@
 """The steps in a build cache, in BuildKit's form: records that are linked by keys. Pure.
 
-A key tells what a step does, and on what files. Files have a key by their origin (the step that made them), and often a
-second one by their content; either of them finds the next step.
+A key identifies what a step does, and on what files. Files have a key by their origin (the step that made them), and
+often a second one by their content; either of them finds the next step.
 """
 
 from __future__ import annotations

@@ -59,8 +59,8 @@ def layer_key(digest: str) -> str:
 
 
 def next_key(key: str, latest: str) -> str:
-    """The key of an index that comes after `latest`, "" for none. Entries are never overwritten, so a number tells the
-    newest index. Raises InvalidArgument."""
+    """The key of an index that comes after `latest`, "" for none. Entries are never overwritten, so a number identifies
+    the newest index. Raises InvalidArgument."""
     number = latest.removeprefix(f"{key}#") if latest else "0"
     if not number.isdecimal():
         raise InvalidArgument(f"invalid build cache: its index is named {latest[:200]!r}")

@@ -59,7 +59,7 @@ class _Entry(msgspec.Struct):
 
 
 class ActionsCache:
-    """Satisfies `caching.BlobStore`, for the length of a block (`open_cache`)."""
+    """Satisfies `registry.interfaces.BlobStore`, for the length of a block (`open_cache`)."""
 
     def __init__(self, service: ActionsService, config: RegistryConfig, session: aiohttp.ClientSession) -> None:
         self._service = service
@@ -87,7 +87,7 @@ class ActionsCache:
 
     @asynccontextmanager
     async def open_blob(self, digest: str, offset: int) -> AsyncIterator[tuple[aiohttp.StreamReader, int]]:
-        """A layer's bytes from `offset`, and where the answer really begins. Raises Upstream."""
+        """A layer's bytes from `offset`, and where the response really begins. Raises Upstream."""
         entry = await self._find(layer_key(digest))
         if entry is None:
             raise RegistryError(404, "", f"the cache service has no layer {digest}")

@@ -70,7 +70,7 @@ def need(profile: str, profiles: Path = PROFILES) -> None:
     try:
         loaded = {line.rpartition(" (")[0] for line in profiles.read_text().splitlines()}
     except OSError:
-        return  # the runtime will tell
+        return  # the runtime will report it
     if profile in loaded:
         return
     if profile != DEFAULT:

@@ -45,7 +45,7 @@ class Decision(NamedTuple):
 
 
 class _State(msgspec.Struct, frozen=True):
-    """The calls with numbers from `first` to `last`, without `missing`, at a place of the program."""
+    """The calls with numbers from `first` to `last`, without `missing`, at a position in the program."""
 
     position: int
     loaded: int | None

@@ -1,4 +1,4 @@
-"""Devices that a user asks a driver for: `--gpus`, and `--device vendor.com/class=name` (CDI). Reads the host's disk.
+"""Device requests: `--gpus`, and `--device vendor.com/class=name` (CDI). Reads the host's disk.
 
 NVIDIA's hook, which its container toolkit installs, brings the GPUs into a container. CDI's files, one for each kind of
 device, say what a container needs for them.

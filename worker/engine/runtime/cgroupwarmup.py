@@ -1,4 +1,4 @@
-"""Paying for a cgroup move ahead of time.
+"""Cgroup warm-up: pays the cost of moving a process to a cgroup ahead of time.
 
 Moving a process into a cgroup takes a kernel-wide lock, and the lock first waits for an RCU grace period: 5 to 15 ms of
 doing nothing. Another move within about the same time does not wait again. So the daemon takes the lock on the news of

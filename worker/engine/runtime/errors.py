@@ -1,4 +1,4 @@
-"""From the OCI runtime's error messages to the user's. Pure.
+"""Translates the OCI runtime's error messages for users. Pure.
 
 crun's words for the same failure change from release to release (tests have the words of 1.8, 1.21 and 1.28), but each
 message ends with the kernel's own reason. So only the subject is taken from a message: the command, the working

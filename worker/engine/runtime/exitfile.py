@@ -17,8 +17,8 @@ def exit_code(status: int) -> int:
 
 
 def write(path: str, content: str, *, sync: bool) -> None:
-    """A failing write is passed over: the directory was removed or the disk is full, and connected clients are still
-    told."""
+    """A failing write is ignored: the directory was removed or the disk is full, and connected clients are still
+    notified."""
     temporary = path + ".tmp"
     try:
         smallfiles.write(temporary, content, 0o600, sync=sync)

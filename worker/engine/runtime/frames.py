@@ -1,6 +1,6 @@
 """The wire between daemon and monitor, on a unix stream socket: frames of a type byte, a length and a payload.
 
-Pure. Both sides share this module, so it imports only the standard library. The first frame of a connection tells its
+Pure. Both sides share this module, so it imports only the standard library. The first frame of a connection states its
 purpose: ATTACH (output, and stdin back) or CONTROL (start, resize, the exit). The monitor answers with READY, FAILED or
 ENDED.
 """

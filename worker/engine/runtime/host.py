@@ -1,4 +1,4 @@
-"""The abilities of this machine and the daemon's own rights: read once at start and handed to the pure spec builder."""
+"""The abilities of this machine and the daemon's own rights: read once at start and passed to the pure spec builder."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Host(msgspec.Struct, frozen=True):
     readonly_below: bool = True
     """A read-only mount can make mounts below read-only, too."""
     masked: tuple[str, ...] = ()
-    """Paths that reveal other work on this machine's processors, and their heat."""
+    """Paths that reveal other work on this machine's CPUs, and their heat."""
     init: str = ""
     """The program for pid 1 of containers with HostConfig.Init: static, because the program runs in their roots."""
     kernel_tcp: bool = False

@@ -3,7 +3,7 @@
 The monitor creates the process through the OCI runtime, owns its stdio, writes its log, serves attachers, reaps the
 process, and leaves an exit file. The monitor depends on nobody: daemon and zygote may die at any time. Invariants:
 every byte of output reaches the log; an attacher who takes nothing is cut off; the exit file is whole before anybody is
-told, and safe from a power cut, too, if no daemon can write the end down.
+notified, and safe from a power cut, too, if no daemon can write the end down.
 """
 
 from __future__ import annotations
@@ -224,7 +224,7 @@ class Monitor:
     # --- between the process and its clients -----------------------------------------------------------------------
 
     def _output(self, stream: int, data: bytes) -> None:
-        # Before the process is there, the OCI runtime itself complains: the answer to the start has its words.
+        # Before the process is there, the OCI runtime itself complains: the response to the start has its words.
         if self._log is not None and self._pid:
             self._log.write(stream, data)
         for connection in self._peers:

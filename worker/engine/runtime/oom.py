@@ -1,4 +1,4 @@
-"""Tells the monitor whether the kernel killed a process of the container for want of memory.
+"""Detects whether the kernel's OOM killer killed a process of the container.
 
 Standard library only.
 """

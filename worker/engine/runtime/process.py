@@ -154,7 +154,7 @@ class MonitoredProcess(asyncio.Protocol):
         return self._exit.done()
 
     def give_up(self, exit: Exit) -> None:
-        """The monitor died, and the true exit is lost: tell this exit instead."""
+        """The monitor died, and the true exit is lost: report this exit instead."""
         self._ended(exit)
 
     def close(self) -> None:

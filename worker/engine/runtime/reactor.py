@@ -12,7 +12,7 @@ import signal
 from collections.abc import Callable
 
 _ENVIRONMENT = dict(os.environb)
-"""Made before monitors are forked: `os.environ` would be encoded anew in the memory of each."""
+"""Made before monitors are forked: `os.environ` would be encoded again in the memory of each."""
 IN, OUT, GONE = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP | select.EPOLLERR
 
 

@@ -46,7 +46,7 @@ LOST_CODE = 255
 
 
 class MonitorRuntime:
-    """`parts.Runtime` over crun and our own monitors."""
+    """`interfaces.Runtime` over crun and our own monitors."""
 
     def __init__(
         self, exec_root: Path, *, binary: str = "crun", arguments: Sequence[str] = (), clock: Clock | None = None
@@ -103,7 +103,7 @@ class MonitorRuntime:
         self._owner.spawn(self._grace.run(), name="grace period")
 
     def looks_for_links(self) -> bool:
-        """See `parts.Runtime`. crun doesn't."""
+        """See `interfaces.Runtime`. crun doesn't."""
         return not self._crun.known_release
 
     async def create(self, plan: ContainerPlan) -> Process:

@@ -25,7 +25,7 @@ OWN_RUNTIMES = ("crun", "runc", "default", "io.containerd.runc.v2")
 
 
 class Runtimes:
-    """`parts.Runtime`. `others` are found by the name in a plan."""
+    """`interfaces.Runtime`. `others` are found by the name in a plan."""
 
     def __init__(self, exec_root: Path, binary: str, others: Mapping[str, Command], clock: Clock) -> None:
         self._default = MonitorRuntime(exec_root, binary=binary, clock=clock)

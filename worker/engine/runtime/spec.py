@@ -76,7 +76,7 @@ class Mount(msgspec.Struct, frozen=True):
     type: str = "bind"
     """`bind`, `tmpfs`, ..."""
     options: Sequence[str] = ()
-    """`ro`, `rprivate`, `size=64m`, ...; a bind is recursive without being told."""
+    """`ro`, `rprivate`, `size=64m`, ...; a bind is recursive by default."""
 
 
 class ProcessSettings(msgspec.Struct, frozen=True):

@@ -1,6 +1,6 @@
 """The stdio of a monitored process: its pipes or its terminal. Standard library only.
 
-Invariants: the process's output is handed on once and in order. Input waits in a bounded buffer (clients look at
+Invariants: the process's output is forwarded once and in order. Input waits in a bounded buffer (clients look at
 `full`). An ended descriptor is closed at once.
 """
 

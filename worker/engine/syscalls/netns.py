@@ -1,7 +1,7 @@
 """Network namespaces without fork: every operation runs in a fresh thread, the only thread to change its namespace.
 
 Invariant: no thread of a pool ever changes namespace. A fresh thread ends with the call, so a failed return to the old
-namespace can't leave a worker in the wrong place.
+namespace can't leave a worker in the wrong namespace.
 """
 
 from __future__ import annotations

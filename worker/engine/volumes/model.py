@@ -23,7 +23,7 @@ class VolumeRecord(Record, kw_only=True, frozen=True):
     volume."""
     scope: str = "local"
     mountpoint: str = ""
-    """The plugin's path of the volume; empty for the local driver, whose volumes have a fixed place."""
+    """The plugin's path of the volume; empty for the local driver, whose volumes have a fixed path."""
 
     @property
     def local(self) -> bool:

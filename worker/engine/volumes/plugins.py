@@ -25,7 +25,7 @@ class Capabilities(Api):
 
 
 class Response(Api):
-    """The union of all answers of VolumeDriver.*."""
+    """The union of all responses of VolumeDriver.*."""
 
     err: str | None = ""
     mountpoint: str | None = ""
@@ -60,7 +60,7 @@ class VolumeDriver:
 
     async def get(self, volume: str) -> Known | None:
         """The plugin's facts about a volume; None for an unknown volume (the protocol has only an error for this).
-        Raises Internal without an answer."""
+        Raises Internal without a response."""
         try:
             return self._placed((await self._call("Get", {"Name": volume}, ASK_S)).volume)
         except Refused:
@@ -84,7 +84,7 @@ class VolumeDriver:
         return known
 
     async def scope(self) -> str:
-        """`local` or `global`; local without an answer."""
+        """`local` or `global`; local without a response."""
         try:
             found = (await self._call("Capabilities", {}, ASK_S)).capabilities
         except Refused:

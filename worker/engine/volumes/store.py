@@ -44,7 +44,7 @@ ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")
 
 
 class VolumeStore:
-    """Satisfies `parts.Volumes`, and is the backend of the /volumes endpoints."""
+    """Satisfies `interfaces.Volumes`, and is the backend of the /volumes endpoints."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class VolumeStore:
         self._mounted: dict[str, set[str]] = {}
         self._plugins = plugins or Finder()
         self._active: set[str] = set()
-        """Plugins on sockets with an answer as volume drivers since this daemon started."""
+        """Plugins on sockets with a response as volume drivers since this daemon started."""
         self._locks = KeyedLocks()
         """By volume name: a single change of a volume at a time."""
 
@@ -99,7 +99,7 @@ class VolumeStore:
     # --- for containers ---------------------------------------------------------------------------------------
 
     async def ensure(self, name: str, driver: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeView:
-        """See `parts.Volumes.ensure`. Raises Conflict for an existing volume with another driver."""
+        """See `interfaces.Volumes.ensure`. Raises Conflict for an existing volume with another driver."""
         anonymous = not name
         name = name or hex_id()
         driver = LOCAL if driver == "default" else driver
@@ -182,8 +182,8 @@ class VolumeStore:
         return Path(record.mountpoint) if record.mountpoint else None
 
     async def mount(self, name: str, holder: str, how: Mapping[str, str] | None = None) -> Path:
-        """See `parts.Volumes.mount`. Raises InvalidArgument for a failing mount from options (with its errno); Internal
-        with the plugin's words."""
+        """See `interfaces.Volumes.mount`. Raises InvalidArgument for a failing mount from options (with its errno);
+        Internal with the plugin's words."""
         async with self._locks.of(name):
             record = self._get(name)
             users = self._mounted.get(name, set())
@@ -243,8 +243,8 @@ class VolumeStore:
             raise
 
     async def unmount(self, name: str, holder: str) -> None:
-        """See `parts.Volumes.unmount`. Idempotent; the last user takes the mount from options away. A silent plugin
-        does not keep the container from ending: the failure is logged, and the volume is free."""
+        """See `interfaces.Volumes.unmount`. Idempotent; the last user takes the mount from options away. A silent
+        plugin does not keep the container from ending: the failure is logged, and the volume is free."""
         async with self._locks.of(name):
             record = self._volumes.get(name)
             if record is None:
@@ -272,7 +272,7 @@ class VolumeStore:
             log.warning("plugin did not unmount volume=%s driver=%s error=%s", record.name, record.driver, error)
 
     async def hold(self, name: str, holder: str) -> None:
-        """See `parts.Volumes.hold`. Idempotent."""
+        """See `interfaces.Volumes.hold`. Idempotent."""
         async with self._locks.of(name):
             record = self._get(name)
             if holder not in record.holders:
@@ -287,7 +287,7 @@ class VolumeStore:
                 await self._save(replace(record, holders=holders))
 
     async def reconcile(self, holders: Collection[str], users: Collection[str]) -> None:
-        """See `parts.Volumes.reconcile`."""
+        """See `interfaces.Volumes.reconcile`."""
         if not self._records.whole:
             return
         for record in list(self._volumes.values()):
@@ -314,7 +314,7 @@ class VolumeStore:
         return await self.inspect(view.name)
 
     def drivers(self) -> list[str]:
-        """`local`, enabled managed plugins, and plugins on sockets with an answer so far (`GET /info`)."""
+        """`local`, enabled managed plugins, and plugins on sockets with a response so far (`GET /info`)."""
         return [LOCAL, *sorted({*self._active, *self._plugins.managed_names()})]
 
     def drivers_there(self) -> list[str]:

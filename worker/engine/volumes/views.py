@@ -1,4 +1,4 @@
-"""Volumes in answers of the API. Pure."""
+"""Volumes in responses of the API. Pure."""
 
 from __future__ import annotations
 

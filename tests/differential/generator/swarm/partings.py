@@ -143,7 +143,7 @@ def _bare(value: Any) -> Any:
 
 
 _OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
-"""All but specs and the answers to changes."""
+"""All but specs and the responses to changes."""
 _STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
 GOES_ON = Meant(_OF_TASKS, "a command goes on from tasks that differ on purpose")
 """For a service that was `apart` before a command `moved` it."""
@@ -202,7 +202,7 @@ def apart(service: str, found: Iterable[Difference], listed: Callable[[Differenc
 
 
 def _names(found: Difference, service: str) -> bool:
-    """Whether the difference is of this service. An answer of the DNS to an alias names the service in its value."""
+    """Whether the difference is of this service. A response of the DNS to an alias names the service in its value."""
     answers = f" {found.shoald} {found.dockerd}" if "/dns/" in found.place else ""
     return bool(re.search(rf"[/.<]{re.escape(service)}\b", found.place + answers))
 

@@ -149,7 +149,7 @@ def progress(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> Out
 
 def named(text: str, known: dict[str, str]) -> str:
     """The text with what each address belongs to. Of several in a row, each engine may have given the lower ones to
-    others: they are sorted anew."""
+    others: they are sorted again."""
     return _ADDRESSES.sub(
         lambda match: " ".join(sorted(known.get(each, "<overlay>") for each in match[0].split())), text
     )
@@ -165,7 +165,7 @@ def _steady(container: dict[str, Any]) -> dict[str, Any]:
 
 
 def places(tasks: Iterable[dict[str, Any]], names: dict[str, str]) -> dict[str, str]:
-    """A name for each task's slot, `web.1`, by the task's identity. A service's slots are counted anew, the running
+    """A name for each task's slot, `web.1`, by the task's identity. A service's slots are counted again, the running
     ones first: dockerd shrinks, updates and places them in any order.
 
     Args:

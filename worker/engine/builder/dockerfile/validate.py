@@ -1,5 +1,5 @@
-"""Goes through the steps of a stage before the first of them runs, as BuildKit does. So a mistake in the last line is
-told at once, and not after the commands above. Pure."""
+"""Validates the steps of a stage before the first of them runs, as BuildKit does. So a mistake in the last line is
+reported at once, and not after the commands above. Pure."""
 
 from __future__ import annotations
 

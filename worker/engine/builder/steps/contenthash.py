@@ -24,7 +24,7 @@ _UNSEEN = ("security.", "system.", "com.apple.", "trusted.overlay.")
 
 
 def checksum(root: int, found: Mapping[str, Sequence[str]], *, sent: bool) -> str:
-    """The digest of all sources of one place; "" for sources without a digest that is safe to rely on.
+    """The digest of all sources of one origin; "" for sources without a digest that is safe to rely on.
 
     Args:
         found: the paths that each path or pattern stands for, relative to the root.

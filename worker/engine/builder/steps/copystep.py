@@ -317,7 +317,7 @@ def make_workdir(merged: Path, path: str, user: str) -> None:
 
 
 def copy_all(root: MountedRoot, found: Sequence[Source], destination: str, look: FileAttrs) -> None:
-    """Copy to a place in a root. Raises InvalidArgument."""
+    """Copy to a path in a root. Raises InvalidArgument."""
     with contextlib.ExitStack() as stack:
         merged = opened(stack, root.merged)
         # With several sources, a later source may change a file of an earlier one, which must then be in the root.

@@ -152,7 +152,7 @@ def _make_directory(target: int, name: str, path: str, *, replaces: bool) -> Non
 
 
 def make_way(target: int, name: str, look: FileAttrs) -> None:
-    """Remove whatever has this name, to make room for an entry other than a directory."""
+    """Remove whatever has this name, to replace it with an entry other than a directory."""
     if not look.replaces:
         with contextlib.suppress(FileNotFoundError):
             if _is_own_directory(target, name):

@@ -205,7 +205,7 @@ async def remove_leftovers(containers: BuildContainers) -> None:
 
 
 def host_config(request: BuildRequest, command: Command) -> HostConfig:
-    """The limits of the build, and the wishes of the step."""
+    """The limits of the build, and the options of the step."""
     limits = request.limits
     own = [f"{command.hostname}:127.0.0.1"] if command.hostname else []  # also in the host's network
     return HostConfig(

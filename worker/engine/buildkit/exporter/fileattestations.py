@@ -1,4 +1,4 @@
-"""Statements about exported files, written beside them. Blocking."""
+"""Attestations of exported files, written beside them. Blocking."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Checks and completes the wishes of a user for a container. Pure."""
+"""Validates a container's configuration and applies defaults. Pure."""

@@ -54,7 +54,7 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
         on_build=body.on_build,
         labels={**(image.get("Labels") or {}), **(body.labels or {})},
         stop_signal=body.stop_signal or str(image.get("StopSignal") or ""),
-        # An image has none: what a commit keeps of its container's settings is not handed on.
+        # An image has none: what a commit keeps of its container's settings is not inherited.
         stop_timeout=body.stop_timeout if isinstance(body.stop_timeout, int) else UNSET,
         shell=body.shell or None,
     )

@@ -1,6 +1,6 @@
 """The mounts of a new container, from all forms of a request. Pure.
 
-`Binds` are texts, `Mounts` are typed, `Volumes` are places alone, `VolumesFrom` names other containers. A later form
+`Binds` are texts, `Mounts` are typed, `Volumes` are targets alone, `VolumesFrom` names other containers. A later form
 wins over an earlier form if the API document allows both, and is refused if the two contradict.
 """
 
@@ -37,7 +37,7 @@ def wanted(
     data_root: Path,
     readonly_recursive: bool = False,
 ) -> list[MountRecord]:
-    """All mounts of a new container by their place. Volumes still lack the answers of their driver. Raises
+    """All mounts of a new container by their target. Volumes still lack the responses of their driver. Raises
     InvalidArgument.
 
     Args:

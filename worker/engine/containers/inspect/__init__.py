@@ -1,1 +1,1 @@
-"""A container in the eyes of its users: inspect, lists, logs, figures, archives."""
+"""Inspects containers: details, lists, processes, changes and stats."""

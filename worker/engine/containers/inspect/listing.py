@@ -35,8 +35,8 @@ class Lister:
         since: str = "",
         before: str = "",
     ) -> list[ContainerSummary]:
-        """Newest first. Raises InvalidArgument for impossible filter values. The answers are shared with other callers,
-        and never changed.
+        """Newest first. Raises InvalidArgument for impossible filter values. The responses are shared with other
+        callers, and never changed.
 
         Args:
             all: stopped containers, too.

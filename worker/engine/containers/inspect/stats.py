@@ -1,4 +1,4 @@
-"""GET /containers/{id}/stats: the resource use of a container, read from its cgroup (v1 or v2) and network namespace.
+"""GET /containers/{id}/stats: the resource usage of a container, read from its cgroup (v1 or v2) and network namespace.
 
 The document's field names come from cgroup v1; on v2 the existing counters are given under these names.
 `api.wire.stats` has the differences of API 1.24.
@@ -111,7 +111,7 @@ def read_numbers(pid: int) -> dict[str, Any]:
 
 
 def read_counters(pid: int) -> CounterSample | None:
-    """Processor time and memory of the container with main process `pid`, in a few reads; blocking. None for an ended
+    """CPU time and memory of the container with main process `pid`, in a few reads; blocking. None for an ended
     process."""
     try:
         groups = find_groups(Path(f"/proc/{pid}/cgroup").read_text(), CGROUPS)

@@ -1,4 +1,4 @@
-"""The words clients show of a container's state: `Up 2 minutes (Paused)`, `Exited (0) 3 hours ago`. Pure."""
+"""The status text of a container: `Up 2 minutes (Paused)`, `Exited (0) 3 hours ago`. Pure."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ class Summaries:
     def of(
         self, container: Container, sandbox: Sandbox | None, *, image: str, linked: Sequence[str]
     ) -> ContainerSummary:
-        """`linked`: further names of the container. Callers don't change the answer."""
+        """`linked`: further names of the container. Callers don't change the response."""
         record = container.record
         status = status_text(record, self._deps.clock.now_ns(), health_of(container))
         shown = _Shown(record, sandbox, self._deps.networks.edition, status, image, linked)

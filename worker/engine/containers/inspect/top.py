@@ -76,7 +76,7 @@ def begins(pid: int, container_id: str, proc: Path = Path("/proc")) -> bool:
 
 
 async def _ps_of(binary: str, arguments: Sequence[str], pids: Sequence[int]) -> str:
-    """The output of ps for these processes. Some arguments can't stand beside a list of processes: then ps tells of
+    """The output of ps for these processes. Some arguments can't stand beside a list of processes: then ps lists
     all."""
     try:
         return await _run_ps(binary, [*arguments, f"-q{','.join(map(str, pids))}"])

@@ -69,7 +69,7 @@ class AttachSession:
                     await self._pump(stream, connection)
             await connection.write_eof()
         except (ShoalError, ConnectionResetError):
-            pass  # the head is out: how the start failed is told by the start
+            pass  # the response header is sent: the start request reports the failure
         finally:
             self.close()
             await connection.close()

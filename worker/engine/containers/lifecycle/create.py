@@ -59,8 +59,8 @@ class Creator:
         """Make a container, durable on return. Raises NotFound (image, network), Conflict (name), InvalidArgument and
         NotSupported (fields).
 
-        Of several faults, the first in dockerd's order is told: programs react to some of them, as to a taken name or
-        a missing image.
+        Of several errors, the first in dockerd's order is reported: programs react to some of them, as to a taken name
+        or a missing image.
         """
         options = options or CreateOptions()
         if not body.image:

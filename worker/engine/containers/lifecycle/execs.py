@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 _USER_FILE_MOUNTS = ("/etc", "/etc/passwd", "/etc/group")
 
 LOST_CODE = 255
-"""Told as exit code if the true exit code is lost."""
+"""Reported as exit code if the true exit code is lost."""
 FINISHED_KEPT = 64
 """Number of ended execs kept for inspection, per container."""
 
@@ -72,8 +72,8 @@ class ExecSession:
     """The client of an exec before its start: `run` the session on the client's connection, or `close` it.
 
     The command starts once the connection is taken over, as with dockerd. Some clients lose output sent in one piece
-    with the head of the answer. A command that fails to start is reported in the stream: clients wait for a connection
-    and read the exit code afterwards, as with any other command.
+    with the head of the response. A command that fails to start is reported in the stream: clients wait for a
+    connection and read the exit code afterwards, as with any other command.
     """
 
     def __init__(self, execs: Execs, item: Exec, wiring: Wiring) -> None:

@@ -1,5 +1,5 @@
-"""Health checks: a command runs in the container again and again, and its exit codes tell the container's health (v1.24
-Healthcheck).
+"""Health checks: a command runs in the container again and again, and its exit codes determine the container's health
+(v1.24 Healthcheck).
 
 The judgement is pure. The loop belongs to a single run of the container and ends with the run.
 """

@@ -1,7 +1,7 @@
 """Sends the log lines of containers to remote receivers (syslog, gelf, fluentd, journald).
 
 A container never waits for a receiver. The container's monitor writes the log file; a task for each container sends
-lines from the file and keeps the last sent place on disk. So lines written while the daemon or the receiver was down
+lines from the file and keeps the last sent position on disk. So lines written while the daemon or the receiver was down
 are sent later, each at least once, while the file still has them. An unreachable receiver is tried again until the
 removal of the container.
 """

@@ -1,4 +1,4 @@
-"""Namespaces shared between containers, and the container's request to the room of networks."""
+"""Namespaces shared between containers, and the container's request to the networks package."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _ONCE = {"pid": "container {0} is not running", "ipc": "can't join IPC of contai
 def network_request(
     deps: Deps, record: ContainerRecord, *, checking: bool = False, linked: Sequence[links.Linked] = ()
 ) -> NetworkRequest:
-    """The container's request to the room of networks. Raises Conflict if the container joins the network of a stopped
+    """The container's request to the networks package. Raises Conflict if the container joins the network of a stopped
     container, unless `checking`."""
     config, host_config = record.config, record.host_config
     mode = "none" if config.network_disabled else host_config.network_mode

@@ -233,12 +233,12 @@ def _readonly_below(mount: MountRecord, host: Host) -> bool:
 
 
 def _bind(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Sequence[str]) -> Mount:
-    """`limits` are named again because crun sets all flags of a bind anew, and lifts those that are not named."""
+    """`limits` are named again because crun sets all flags of a bind again, and lifts those that are not named."""
     writable = mount.rw and "ro" not in limits
     access = "rw" if writable else ("rro" if readonly_below else "ro")
     kept = [option for option in limits if option != "ro"]
     options = ("rbind", access, mount.propagation or "rprivate", *kept)
-    if mount.alone:  # crun takes any recursive option for a wish to have the mounts below
+    if mount.alone:  # crun takes any recursive option as a request for the mounts below
         options = ("bind", access, options[2].removeprefix("r"), *kept)
     return Mount(mount.destination, str(source), "bind", options)
 

@@ -124,7 +124,7 @@ class Lifecycle:
 
     async def _signal(self, container: Container, number: int) -> None:
         """Send a signal. An ended process is no error. A paused process has to wake to receive the signal; signals that
-        may be orders wait until the user wakes the process."""
+        may be commands wait until the user wakes the process."""
         try:
             await self._deps.runtime.kill(container.id, number)
         except NotFound:
@@ -132,7 +132,7 @@ class Lifecycle:
         self._deps.events.publish("container", "kill", container.id, container.attributes(signal=str(number)))
         if container.record.status is not Status.PAUSED or not _ends_with(container, number):
             return
-        # Told before the process wakes: its end is told after that.
+        # Emitted before the process is resumed, so that its exit event comes later.
         if number != SIGKILL and await self._move(container, Status.PAUSED, Status.RUNNING):
             self._deps.events.publish("container", "unpause", container.id, container.attributes())
         await self._deps.runtime.resume(container.id)
@@ -282,8 +282,8 @@ async def _at_once(code: int) -> int:
 
 
 def _ends_with(container: Container, number: int) -> bool:
-    """Whether this signal is to end the container. A container with a stop signal of its own may take all others for
-    orders, and run on."""
+    """Whether this signal is to end the container. A container with a stop signal of its own may take all others as
+    commands, and run on."""
     own = container.record.config.stop_signal
     return not own or number in (SIGKILL, parse_signal(own))
 

@@ -1,6 +1,6 @@
-"""Fills new volumes with what the image has at their mount points.
+"""Populates new volumes with the image's files at their mount points.
 
-dockerd does so when it creates a container. Here it is done for the first who can tell: the container's own start,
+dockerd does so when it creates a container. Here it is done when it first becomes visible: the container's own start,
 another container with the same volume, `docker cp`, or the container's removal.
 """
 

@@ -54,8 +54,8 @@ class Remover:
     ) -> None:
         """Raises Conflict if the container runs and `force` is not set, or if its removal is under way.
 
-        `volumes` removes its anonymous volumes, too. `respond` is called after the removal and before the destroy event:
-        a client that leaves on the event (`docker run --rm` does) would else cut off its own request.
+        `volumes` removes its anonymous volumes, too. `respond` is called after the removal and before the destroy
+        event: a client that leaves on the event (`docker run --rm` does) would else cut off its own request.
         """
         if link:
             await self._unlink(ref)

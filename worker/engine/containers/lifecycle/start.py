@@ -139,7 +139,7 @@ class Starter:
                     try:
                         process = await deps.runtime.create(self._plan(record, around))
                     except ShoalError:
-                        await attaching  # a network that fails takes the namespace away, and is the cause to tell
+                        await attaching  # a network that fails takes the namespace away, and is the cause to report
                         raise
                     undo.push_async_callback(_quietly, "delete container", deps.runtime.delete, record.id)
             except BaseExceptionGroup as errors:
@@ -287,7 +287,7 @@ def _prepare(
     """Look up the user, the devices, and what the mounts of `sources` forbid; make the working directory and a fresh
     bundle."""
     config, host_config, root = record.config, record.host_config, layout.merged(record.id)
-    # Devices first: dockerd tells a missing device before a missing user.
+    # Devices first: dockerd reports a missing device before a missing user.
     devices, throttles = _devices(record), _throttles(throttled(host_config), host)
     passwd, group = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     identity = users.resolve(config.user, passwd, group, host_config.group_add or [])
@@ -312,7 +312,7 @@ def _mount_points(record: ContainerRecord, root: Path, remap: Remap, sources: di
     for path in [*wanted, *tmpfs, *map(posixpath.dirname, record.secret_paths)]:
         with contextlib.suppress(InvalidArgument, OSError):  # the runtime reports bad mount points in better words
             make_directories(root, path, remap)
-    # Checked again in the image: a link may lead to a forbidden place.
+    # Checked again in the image: a link may lead to a forbidden path.
     others = [(path, "") for path in [*tmpfs, *record.secret_paths]]
     for path, source in [(mount.destination, mount.source) for mount in record.mounts] + others:
         check_over_proc(resolved(root, path), source)
@@ -340,7 +340,7 @@ def _devices(record: ContainerRecord) -> list[DeviceNode]:
     wanted = [
         node
         for device in host_config.devices or []
-        # A privileged container has all devices in their places, and dockerd does not look at such a wish.
+        # A privileged container has all devices at their usual paths, and dockerd ignores such a request.
         if not (host_config.privileged and device.path_in_container == device.path_on_host)
         for node in device_nodes(device.path_on_host, device.path_in_container, device.cgroup_permissions or "rwm")
     ]

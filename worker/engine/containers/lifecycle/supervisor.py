@@ -1,5 +1,5 @@
-"""Runs of containers. Each run is started and watched. Its end is written down, published and cleaned up, and the
-restart policy may start the next run.
+"""Supervises each run of a container. Each run is started and watched. Its end is written down, published and cleaned
+up, and the restart policy may start the next run.
 
 The end of a run takes no lock of the container: the holder of the lock (stop, kill) waits for this end.
 """
@@ -86,7 +86,7 @@ class Supervisor:
                 deps.events.publish("container", "oom", container.id, container.attributes())
             container.run_ended.set()
             await self.clean(container)
-            # Told last: whoever hears of the end finds ports, networks and volumes free.
+            # Emitted last: whoever receives the event finds ports, networks and volumes free.
             seconds = max(0, ended.at_ns - container.record.started_ns) // NS
             attributes = container.attributes(exitCode=str(ended.code), execDuration=str(seconds))
             deps.events.publish("container", "die", container.id, attributes)
@@ -156,7 +156,7 @@ class Supervisor:
 
 
 def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
-    """The restart policy's answer to the end of a run."""
+    """The restart policy's response to the end of a run."""
     return after_exit(
         record.host_config.restart_policy,
         exit_code=exit_code,

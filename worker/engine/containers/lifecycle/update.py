@@ -48,8 +48,8 @@ class Updater:
 
         Raises InvalidArgument; Conflict for settings that exclude each other, and during the removal of the container.
         """
-        # What can't be for any container is told before one that is not there, and before what does not fit. dockerd
-        # leaves weights to the kernel, so they are checked with the container's other limits.
+        # A value that is invalid for any container is reported before a missing container, and before a value that does
+        # not fit this one. dockerd leaves weights to the kernel, so they are checked with the container's other limits.
         if body.restart_policy is not None and body.restart_policy.name:
             check_policy(body.restart_policy)
         swap = body.memory_swap if body.memory else 0

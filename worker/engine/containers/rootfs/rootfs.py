@@ -153,7 +153,7 @@ class Rootfs:
         except OSError as error:
             if error.errno != errno.ENOTEMPTY:
                 raise
-            remove_tree(directory)  # the record's second copy was written meanwhile, for the last time
+            remove_tree(directory)  # the record's mirror copy was written meanwhile, for the last time
 
     async def close(self) -> None:
         """Wait until all removals are done."""

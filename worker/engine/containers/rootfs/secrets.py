@@ -2,7 +2,7 @@
 
 The files are laid out in a ramfs, which the kernel never swaps out, while the runtime makes the container. From then on
 the container's own mounts hold the files: they outlive the daemon, and go with the container's last process. The
-container's root has empty files in their places, so a commit, an export or a copy takes no secret along.
+container's root has empty files at their paths, so a commit, an export or a copy takes no secret along.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class SecretFile:
 
 
 Source = Callable[[str], Awaitable[Sequence[SecretFile]]]
-"""The files of a container, by its id. Raises an error kind if the files can't be had."""
+"""The files of a container, by its id. Raises an error kind if the files are unavailable."""
 
 
 async def nobody(container_id: str) -> Sequence[SecretFile]:

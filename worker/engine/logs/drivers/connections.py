@@ -1,8 +1,8 @@
 """The connections to receivers of log lines. A line counts as sent once the receiver's kernel has taken it.
 
 `send` of a stream returns after the peer's kernel has acknowledged every byte (or the peer's program, in protocols with
-acknowledgements). So a dying receiver takes no line along that counts as sent. Datagrams have no such answer: they are
-sent once.
+acknowledgements). So a dying receiver takes no line along that counts as sent. Datagrams have no such response: they
+are sent once.
 """
 
 from __future__ import annotations

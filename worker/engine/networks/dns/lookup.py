@@ -6,7 +6,7 @@ from __future__ import annotations
 import msgspec
 
 MESSAGE_BYTES_MAX = 200_000
-"""More than any answer has: ADDRESSES_MAX of the longest addresses."""
+"""More than any response has: ADDRESSES_MAX of the longest addresses."""
 ADDRESSES_MAX = 4000
 """No DNS message holds more."""
 CONNECTIONS_WAITING_MAX = 64
@@ -14,16 +14,16 @@ CONNECTIONS_WAITING_MAX = 64
 
 
 class LookupRequest(msgspec.Struct, array_like=True):
-    """See `dns.Question`."""
+    """See `responses.Question`."""
 
     number: int
-    """Comes back with the answer."""
+    """Comes back with the response."""
     name: str
     address: str
 
 
 class LookupResponse(msgspec.Struct, array_like=True):
-    """See `dns.answer`."""
+    """See `responses.answer`."""
 
     number: int
     addresses: list[str] | None

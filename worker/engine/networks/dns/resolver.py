@@ -52,7 +52,7 @@ class EmbeddedResolver:
         return LookupResponse(request.number, addresses, name, [] if known else list(self._upstreams(container_id)))
 
     def _named(self, container_id: str) -> SandboxRecord | None:
-        """The container's place now; none on the default bridge, where containers have no names."""
+        """The container's endpoint now; none on the default bridge, where containers have no names."""
         now = self._sandbox_store.get(container_id)
         return now if now is not None and sandbox_plan.needs_dns(now, self._catalog) else None
 
@@ -60,7 +60,7 @@ class EmbeddedResolver:
         now = self._named(container_id)
         if now is None:
             return None
-        # The managers' answer counts first. This host alone knows a task that is just starting.
+        # The managers' response counts first. This host alone knows a task that is just starting.
         found = self._overlays.lookup(now, name)
         return found or self._sandbox_store.names.lookup(now, name) or found
 

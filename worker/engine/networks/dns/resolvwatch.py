@@ -18,8 +18,8 @@ from worker.engine.networks.model import SandboxRecord
 log = logging.getLogger(__name__)
 
 LOOK_S = 1.0
-"""The files are links into other directories on many hosts, and replaced by renaming: looking is simpler than being
-told, and costs a few microseconds."""
+"""The files are links into other directories on many hosts, and replaced by renaming: polling is simpler than a watch,
+and costs a few microseconds."""
 
 
 class ResolverFiles:

@@ -1,7 +1,7 @@
 """Decides which DNS questions are answered here and which are forwarded. dnspython handles the wire format.
 
 A container's name is answered with its addresses in random order. If a known name has no record of the asked type, the
-answer is empty and the question is not forwarded. Otherwise an AAAA question could leave the host and come back as
+response is empty and the question is not forwarded. Otherwise an AAAA question could leave the host and come back as
 NXDOMAIN.
 """
 
@@ -32,7 +32,7 @@ _HEADER_BYTES = 12
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """Answer with these bytes; without bytes, send no answer."""
+    """Answer with these bytes; without bytes, send no response."""
 
     wire: bytes
 
@@ -151,14 +151,14 @@ def _failure(message: dns.message.Message, code: dns.rcode.Rcode) -> bytes:
 
 
 def _malformed(question: bytes) -> bytes:
-    """A FORMERR reply with the client's id, if the message has an id. Empty for a response, which gets no answer."""
+    """A FORMERR reply with the client's id, if the message has an id. Empty for a response, which gets no response."""
     if len(question) < _HEADER_BYTES or question[2] & 0x80:
         return b""
     return question[:2] + bytes((0x80, dns.rcode.FORMERR)) + bytes(8)
 
 
 def declines(response: bytes) -> bool:
-    """Whether a server has no answer and the next server is to be asked. The C library does the same."""
+    """Whether a server has no response and the next server is to be asked. The C library does the same."""
     return response[3] & 0x0F in (dns.rcode.SERVFAIL, dns.rcode.REFUSED)
 
 

@@ -1,4 +1,4 @@
-"""The embedded DNS server: a process without rights, which serves all containers of this host.
+"""The embedded DNS server: an unprivileged process, which serves all containers of this host.
 
 For each container the daemon (`serverlink.py`) sends two sockets from inside the container's namespace, and a
 connection for look-ups. This process reads the containers' messages, and has the daemon look up names. Questions about
@@ -44,7 +44,7 @@ PORT = 53
 QUESTIONS_MAX = 1024
 """Questions of one container that the daemon has not looked up yet. The oldest ones are dropped."""
 FORWARDS_MAX = 256
-"""Forwarded questions of one container that may wait for an answer. Further questions are answered SERVFAIL."""
+"""Forwarded questions of one container that may wait for a response. Further questions are answered SERVFAIL."""
 CONNECTIONS_MAX = 64
 """TCP connections of one container. Further connections are refused."""
 UPSTREAM_S = 2.0
@@ -193,7 +193,7 @@ class DnsServer(asyncio.DatagramProtocol):
     async def _forward(
         self, data: bytes, failed: bytes, servers: Sequence[str], ask: Callable[[bytes, str], Awaitable[bytes]]
     ) -> bytes:
-        """The first answer of an upstream server, or `failed` without any."""
+        """The first response of an upstream server, or `failed` without any."""
         self._waiting += 1
         try:
             for server in servers[:UPSTREAMS_MAX]:

@@ -133,7 +133,7 @@ def _bridges_apart(ours: set[str]) -> list[str]:
 
 
 def outward_bridges() -> list[str]:
-    """See `passage.outward`. Blocking."""
+    """See `foreignrules.outward`. Blocking."""
     return foreignrules.outward(_links(), _ways_out())
 
 

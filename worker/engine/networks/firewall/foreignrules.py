@@ -143,7 +143,7 @@ def wanted(foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others
 
 
 class Step(msgspec.Struct, frozen=True):
-    """Changes in a place, after which our packets pass."""
+    """Changes in a chain, after which our packets pass."""
 
     own: str
     """The name of our chain."""
@@ -158,7 +158,7 @@ class Step(msgspec.Struct, frozen=True):
 def decide(
     foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str], own: str, now: Chain, rules: Sequence[str]
 ) -> Step | None:
-    """The changes that a place needs; None if nothing has to change.
+    """The changes that a chain needs; None if nothing has to change.
 
     Args:
         theirs: the place's chain.

@@ -13,9 +13,9 @@ with many networks as with few. Only when the chains themselves change, one tran
 - Where this daemon turned forwarding on, `forward` also drops packets between other networks: else the host would be a
   router for its neighbours. Containers and virtual machines on other programs' bridges still get out. Packets that
   another program redirects (dnat) still arrive.
-- No rule can lead from `::1` to a container: the kernel drops answers to `::1` that come in by a bridge. So
-  packets to `::1` go to the relay (`ports/proxy.py`). The relay does not know SCTP: `refuse` rejects such packets at once,
-  so clients of `localhost` try 127.0.0.1 next.
+- No rule can lead from `::1` to a container: the kernel drops answers to `::1` that come in by a bridge. So packets to
+  `::1` go to the proxy (`ports/proxy.py`). The proxy does not know SCTP: `refuse` rejects such packets at once, so
+  clients of `localhost` try 127.0.0.1 next.
 """
 
 from __future__ import annotations
@@ -329,7 +329,7 @@ def _source_rules(bridges: Iterable[BridgeRules], family: Family) -> Iterable[st
     yield "oifname @internal accept"
     if family is IPV4:
         yield "ip saddr 127.0.0.0/8 oifname @bridges masquerade"
-    # A container may reach its own network by the host's address. The answer must then take the same way back.
+    # A container may reach its own network by the host's address. The response must then take the same way back.
     yield f"{word} saddr . oifname @own ct status dnat masquerade"
     yield f"{word} saddr . oifname @own accept"
     for bridge in bridges:

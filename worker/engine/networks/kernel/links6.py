@@ -2,7 +2,7 @@
 
 Duplicate address detection is off. The engine gives out all addresses and gives none twice. Also, bridges send a
 container's own question back to the container (hairpin), and an older kernel takes the question for another host's
-answer.
+response.
 """
 
 from __future__ import annotations

@@ -42,7 +42,8 @@ class NetnsPool:
         try:
             spare = await to_its_end(self._pool.run(links.open_sandbox))
         except OSError as error:
-            log.debug("no spare namespace error=%s", error)  # the container's start meets the same error, and tells it
+            # the container's start meets the same error, and reports it
+            log.debug("no spare namespace error=%s", error)
             return
         finally:
             self._begun -= 1

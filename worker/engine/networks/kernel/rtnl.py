@@ -121,7 +121,7 @@ class RouteSocket:
         self._socket.close()
 
     def _request(self, kind: int, flags: int, body: bytes, what: str) -> bytes:
-        """Send one request and wait for its acknowledgement; returns the answers before that. Raises OSError with the
+        """Send one request and wait for its acknowledgement; returns the responses before that. Raises OSError with the
         kernel's errno."""
         self._sequence += 1
         header = struct.pack("=IHHII", 16 + len(body), kind, _REQUEST | _ACK | flags, self._sequence, 0)
@@ -231,7 +231,7 @@ class RouteSocket:
         return self._about(index).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
 
     def keep_hardware_address(self, index: int) -> None:
-        """Pin the bridge's hardware address.
+        """Pin the bridge's MAC address.
 
         Otherwise a bridge takes the address of its lowest port, which changes as ports come and go. Neighbours that
         remember the old address then lose the gateway.
@@ -282,11 +282,11 @@ class RouteSocket:
         self._port(index, _BRPORT_MODE, b"\1", f"hairpin of link {index}")
 
     def no_learning(self, index: int) -> None:
-        """Stop a bridge from learning hardware addresses from this port's frames."""
+        """Stop a bridge from learning MAC addresses from this port's frames."""
         self._port(index, _BRPORT_LEARNING, b"\0", f"learning of link {index}")
 
     def behind(self, index: int, mac: str) -> None:
-        """Tell a bridge that only this hardware address is behind a port. This replaces a learnt entry, and frames for
+        """Tell a bridge that only this MAC address is behind a port. This replaces a learnt entry, and frames for
         unknown addresses no longer go to the port."""
         entry = _neighbour(socket.AF_BRIDGE, index, _MASTER, None, mac, state=_NO_ARP)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, entry, f"forwarding of {mac} to port {index}")

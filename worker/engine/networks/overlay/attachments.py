@@ -1,7 +1,8 @@
-"""Places on the swarm's networks for containers that are no tasks. The managers assign these places.
+"""Network attachments: addresses on the swarm's networks for standalone containers. The managers assign them.
 
-A place is requested before the container's sandbox is planned, and returned when no sandbox uses the place any more.
-Places to return are found by comparing the managers' state with the sandboxes of this host, so a crash loses none.
+An attachment is requested before the container's sandbox is planned, and released when no sandbox uses it any more.
+Attachments to release are found by comparing the managers' state with the sandboxes of this host, so a crash loses
+none.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ from worker.engine.networks.store import NetworkStore
 log = logging.getLogger(__name__)
 
 UPDATE_S = 20.0
-"""Time until a new place must be part of the managers' state."""
+"""Time until a new attachment must be part of the managers' state."""
 RETRY_S = 5.0
-"""Pause after a failed attempt to return places."""
+"""Pause after a failed attempt to release attachments."""
 
 
 class Managers(Protocol):
@@ -75,11 +76,11 @@ class Attachments:
         """The ids of networks that this node made for such containers."""
         self._notified = asyncio.Event()
         self._turn = asyncio.Lock()
-        """Keeps a container from using a place that is just being returned."""
+        """Keeps a container from using an attachment that is being released."""
         self._coming: set[str] = set()
         """Containers that will have a sandbox soon."""
         self._returned: set[str] = set()
-        """Given back; the managers have not yet told so."""
+        """Released; the managers have not confirmed it yet."""
         self._owner = TaskOwner("guests")
         self._returning: asyncio.Task[None] | None = None
 
@@ -102,7 +103,7 @@ class Attachments:
 
     async def attach(self, request: NetworkRequest) -> NetworkRequest:
         """The request with the addresses that the managers assign. Raises the managers' errors, and Unavailable without
-        an answer.
+        a response.
 
         `done` must follow, even if the container does not start.
         """
@@ -128,7 +129,8 @@ class Attachments:
         return _at(settings, attachment)
 
     def renamed(self, record: SandboxRecord) -> None:
-        """Tell the managers a running container's new name, so that other hosts find the container by this name."""
+        """Report a running container's new name to the managers, so that other hosts find the container by this
+        name."""
         mine = self._attachments_of(record.container_id)
         for made in record.endpoints:
             if made.overlay and any(self._state.services[key].network_id == made.network_id for key in mine):
@@ -148,8 +150,8 @@ class Attachments:
         self.tidy()
 
     def _is_for_managers(self, ref: str, settings: EndpointSettings, request: NetworkRequest) -> bool:
-        """Whether the container needs a place on this network: true for networks of the swarm, unless the container is
-        a task, which has a place already."""
+        """Whether the container needs an attachment to this network: true for networks of the swarm, unless the
+        container is a task, which has one already."""
         if self.managers is None or not self.managers.in_swarm or request.container_id == model.INGRESS_SANDBOX:
             return False
         record = self._here(ref)
@@ -212,7 +214,7 @@ class Attachments:
         self.tidy()
 
     def tidy(self) -> None:
-        """Return all unused places, and remove unused networks, in the background."""
+        """Release all unused attachments, and remove unused networks, in the background."""
         if self._made and not self._coming and (idle := self._made - self._used()):
             self._made -= idle
             self._owner.spawn(self._unmake(idle), name="networks")
@@ -251,7 +253,7 @@ class Attachments:
         ]
 
     def _attachments_of(self, container_id: str) -> list[str]:
-        """Keys of the container's places."""
+        """Keys of the container's attachments."""
         services = self._state.services.items()
         return [key for key, one in services if one.standalone and one.tasks[0].container_id == container_id]
 
@@ -264,7 +266,7 @@ def _refs(request: NetworkRequest) -> Iterable[str]:
 
 
 def _at(settings: EndpointSettings, attachment: AttachResponse) -> EndpointSettings:
-    """The wish with the managers' address, if they gave any."""
+    """The endpoint settings with the managers' address, if they gave any."""
     if attachment.made is not None:
         return settings
     return msgspec.structs.replace(settings, ipam_config=EndpointIPAMConfig(ipv4_address=attachment.address))

@@ -186,7 +186,7 @@ class Esp:
         self._replace = False
         """The next key is to take over."""
         self.announce: Callable[[], None] = lambda: None
-        """Called when the managers should ask for `description` anew."""
+        """Called when the managers should ask for `description` again."""
 
     async def start_up(self) -> None:
         """Test the kernel's features, and read the keys of the daemon's last run."""

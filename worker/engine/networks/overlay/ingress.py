@@ -1,12 +1,12 @@
 """The routing mesh on this host: a published port answers on every node, whichever nodes run its tasks.
 
 If a task runs on this host, a connection goes straight to this task and keeps the client's address. Otherwise it goes
-to the gate. The gate is a namespace with a link on the ingress network. It forwards the connection to a task of another
-host and uses its own address as the source, so that the answer comes back. Connections for a local-only service never
-go to the gate.
+to the ingress sandbox. The ingress sandbox is a namespace with a link on the ingress network. It forwards the
+connection to a task of another host and uses its own address as the source, so that the response comes back.
+Connections for a local-only service never go to the ingress sandbox.
 
-Ports with a PROXY protocol header, and all IPv6 connections, are served by the relay (`relay/`). The kernel has no
-rules for them, so connections reach the socket that reserves the port, and the relay accepts them there.
+Ports with a PROXY protocol header, and all IPv6 connections, are served by the proxy (`relay/`). The kernel has no
+rules for them, so connections reach the socket that reserves the port, and the proxy accepts them there.
 
 Invariant: the written rules depend only on the overlay state and the sandboxes. `refresh` may be called at any time.
 """
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 
 INGRESS_SANDBOX_NAME = "ingress-endpoint"
 OUTWARD = "eth0"
-"""The gate's link on the ingress network."""
+"""The ingress sandbox's link on the ingress network."""
 ADDRESSES_S = 5.0
 """The host's addresses are not read more often."""
 
@@ -60,8 +60,8 @@ def _everywhere(port: OverlayPort) -> Sequence[str]:
 
 
 def ingress_targets(services: Collection[OverlayService]) -> dict[Entrance, list[Target]]:
-    """The gate's targets for each port: all serving tasks on all nodes. This includes relayed ports: when a port
-    becomes relayed, some connections may still be on their way to the gate."""
+    """The ingress sandbox's targets for each port: all serving tasks on all nodes. This includes proxied ports: when a
+    port becomes proxied, some connections may still be on their way to the ingress sandbox."""
     return {
         (port.protocol, port.published): [(address, port.target) for address in serving(service)]
         for service in services
@@ -80,7 +80,7 @@ def host_targets(
 
     Args:
         local: addresses on this host's gateway bridge by task name.
-        ingress_sandbox: the gate's address on that bridge; empty without a gate.
+        ingress_sandbox: the ingress sandbox's address on that bridge; empty without an ingress sandbox.
     """
     found: dict[Entrance, list[Target]] = {}
     for service in services:
@@ -105,9 +105,9 @@ def host_targets(
 def proxy_entries(
     services: Collection[OverlayService], local: str, addresses: ListenAddresses = _everywhere
 ) -> dict[int, Entry]:
-    """The relay's targets, by the number of the listening socket. `local`: this node's underlay address.
+    """The proxy's targets, by the number of the listening socket. `local`: this node's underlay address.
 
-    Services whose tasks are to see each client's own address get no IPv6 connections: the relay can't keep the
+    Services whose tasks are to see each client's own address get no IPv6 connections: the proxy can't keep the
     address."""
     found: dict[int, Entry] = {}
     for service in services:
@@ -154,9 +154,9 @@ class Ingress:
     ) -> None:
         """
         Args:
-            attach, detach: the controller's, for the gate.
-            directory: where the gate's files are kept.
-            relays: where the sockets of relays are kept (below the exec root).
+            attach, detach: the controller's, for the ingress sandbox.
+            directory: where the ingress sandbox's files are kept.
+            relays: where the sockets of proxies are kept (below the exec root).
         """
         self.table = f"{table}_mesh"
         self._owner = table
@@ -179,12 +179,12 @@ class Ingress:
         self._addresses_s = -ADDRESSES_S
         self._proxy_client = ProxyClient(relays, lambda: self.disturbed())
         self._proxied: dict[int, Entry] = {}
-        """The entries last sent to the relay."""
+        """The entries last sent to the proxy."""
         self.disturbed: Callable[[], None] = lambda: None
         """Called when a check should come soon."""
 
     async def close(self) -> None:
-        """Rules, gate and relay stay."""
+        """Rules, ingress sandbox and proxy stay."""
         await self._proxy_client.close()
         await self._nft.close()
         await asyncio.to_thread(self._pool.close)
@@ -202,8 +202,8 @@ class Ingress:
             return failure is None
 
     async def _write(self) -> Exception | None:
-        """Write the rules, then the relay's entries. Raises ShoalError or OSError if the kernel rejects the rules. An
-        error of the relay is returned, because the other ports work without the relay."""
+        """Write the rules, then the proxy's entries. Raises ShoalError or OSError if the kernel rejects the rules. An
+        error of the proxy is returned, because the other ports work without the proxy."""
         failure = await self._tried(self._find_proxy())
         ingress = self._state.ingress()
         services = [each for each in self._state.on(ingress.id) if each.entrances] if ingress else []
@@ -245,7 +245,7 @@ class Ingress:
         self._addresses_s = now_s
 
     async def _lead_on(self, ingress_sandbox: Path, services: Collection[OverlayService]) -> None:
-        """Write the gate's rules, and delete the flows to ended tasks."""
+        """Write the ingress sandbox's rules, and delete the flows to ended tasks."""
         wanted, tasks = ingress_targets(services), {task.address for service in services for task in service.tasks}
         if wanted != self._sandbox:
             left = udp_gone(self._sandbox or {}, wanted)
@@ -289,14 +289,14 @@ class Ingress:
         await self._proxy_client.keep_only((), ())
         self._proxied = {}
         if self._proxy_client.present:
-            return  # open connections go by the gate; the relay's end is told
+            return  # open connections go by the ingress sandbox; the proxy's exit is reported
         if model.INGRESS_SANDBOX in self._sandboxes():
             await self._detach(model.INGRESS_SANDBOX)
         self._sandbox = None
 
     async def _set_up(self, ingress: Overlay, services: Collection[OverlayService]) -> SandboxRecord | None:
-        """The gate's sandbox, which is made when the first port needs the gate. None while the managers have not
-        assigned an address to the gate."""
+        """The ingress sandbox's sandbox, which is made when the first port needs the ingress sandbox. None while the
+        managers have not assigned an address to the ingress sandbox."""
         known = self._sandboxes().get(model.INGRESS_SANDBOX)
         address = ingress.gate.partition("/")[0]
         key = (ingress.id, address)  # another ingress network may have the same addresses
@@ -342,7 +342,7 @@ class Ingress:
     # --- the relay ------------------------------------------------------------------------------------------------
 
     async def _find_proxy(self) -> None:
-        """Take over the sockets of relays that ran on without a daemon."""
+        """Take over the sockets of proxies that ran on without a daemon."""
         for known, listener in (await self._proxy_client.find()).items():
             address, port = listen_address(known)
             self._ports.take_up("tcp", address, port, listener)
@@ -351,7 +351,7 @@ class Ingress:
     async def _update_proxy(
         self, wanted: dict[int, Entry], ingress_sandbox: SandboxRecord, *, all_of_it: bool = False
     ) -> int:
-        """Send the relay its ports, except those that another program uses. Returns the number of changed ports. Raises
+        """Send the proxy its ports, except those that another program uses. Returns the number of changed ports. Raises
         Internal, OSError."""
         held = {each: self._ports.socket_of("tcp", *listen_address(each)) for each in wanted}
         listeners = {each: listener for each, listener in held.items() if listener is not None}
@@ -422,7 +422,7 @@ def _on_gateway(sandbox: SandboxRecord) -> str:
 
 
 def _many_connections() -> None:
-    """Allow more source ports for the relay: all its connections to a task have the same source address."""
+    """Allow more source ports for the proxy: all its connections to a task have the same source address."""
     sysctl("ipv4/ip_local_port_range", "1024\t65535")
     sysctl("ipv4/tcp_tw_reuse", "1")
 

@@ -1,9 +1,9 @@
-"""The nftables rules for load balancing, as text: virtual addresses in a container's namespace, and published ports on
-the host and in the gate of the routing mesh. Pure.
+"""The nftables rules for load balancing, as text: VIPs in a container's namespace, and published ports on the host and
+in the ingress sandbox of the routing mesh. Pure.
 
 Each service has its own chain, which a verdict map selects. So a change of one service's backends is one small
-transaction, however many services exist. Source addresses stay, except in the gate: answers must come back to the gate.
-Connections to a virtual address or port without a backend are refused at once.
+transaction, however many services exist. Source addresses stay, except in the ingress sandbox: answers must come back
+to the ingress sandbox. Connections to a VIP or port without a backend are refused at once.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ TABLE = "shoal_lb"
 INGRESS_SANDBOX = "shoal_gate"
 
 Backends = Mapping[str, Sequence[str]]
-"""Addresses of the serving tasks by virtual address."""
+"""Addresses of the serving tasks by VIP."""
 Target = tuple[str, int]
 """(address, port)"""
 Entrance = tuple[str, int] | tuple[str, int, str]
@@ -48,7 +48,7 @@ def chain_of(vip: str) -> str:
 
 
 def family(vip: str) -> str:
-    """The family of the table for a virtual address."""
+    """The family of the table for a VIP."""
     return "ip6" if ":" in vip else "ip"
 
 
@@ -149,7 +149,8 @@ def whole_mesh(table: str, publications: Publications) -> str:
 
 
 def whole_ingress_sandbox(publications: Publications, outward: str) -> str:
-    """The table of the gate's namespace: from the host's side to the backends, by the ingress network `outward`."""
+    """The table of the ingress sandbox's namespace: from the host's side to the backends, by the ingress network
+    `outward`."""
     return "\n".join(
         (
             f"add table ip {INGRESS_SANDBOX}",
@@ -173,7 +174,7 @@ def whole_ingress_sandbox(publications: Publications, outward: str) -> str:
 
 
 def change_publications(table: str, before: Publications, after: Publications) -> str:
-    """Commands for the differences between two states of the host's or the gate's table."""
+    """Commands for the differences between two states of the host's or the ingress sandbox's table."""
     lines: list[str] = []
     for key, targets in after.items():
         had = before.get(key)

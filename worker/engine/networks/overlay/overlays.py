@@ -276,8 +276,7 @@ class Overlays:
                 self._peers[network_id] = wanted
 
     async def settle(self, sandbox: SandboxRecord) -> None:
-        """Write the table of virtual addresses into a container's namespace. Comes after a change of the container's
-        links."""
+        """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
         if not sandbox.owned or not (_balanced(sandbox, self.state) or sandbox.id in self._clients):
             return
         async with self._lock:

@@ -73,8 +73,7 @@ def serving(service: OverlayService) -> list[str]:
 
 
 def balanced(service: OverlayService) -> Iterable[tuple[str, tuple[str, ...]]]:
-    """The service's virtual addresses (at most one for IPv4 and one for IPv6), each with the addresses of the serving
-    tasks."""
+    """The service's VIPs (at most one for IPv4 and one for IPv6), each with the addresses of the serving tasks."""
     if service.vip:
         yield service.vip, tuple(serving(service))
     if service.vip6:
@@ -188,7 +187,7 @@ class OverlayState:
         return {address: node for address, node in peers.items() if (":" in node) == ipv6}
 
     def backends(self, network_ids: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """Addresses of the serving tasks by virtual address, for all of these networks."""
+        """Addresses of the serving tasks by VIP, for all of these networks."""
         return {
             vip: targets
             for network_id in network_ids
@@ -212,7 +211,7 @@ class OverlayState:
 def changed_backends(
     effect: Effect, network_ids: Iterable[str]
 ) -> tuple[Mapping[str, tuple[str, ...]], Mapping[str, tuple[str, ...]]]:
-    """(before, after) of the virtual addresses that have changed on these networks."""
+    """(before, after) of the VIPs that have changed on these networks."""
     wanted = set(network_ids)
     before: dict[str, tuple[str, ...]] = {}
     after: dict[str, tuple[str, ...]] = {}

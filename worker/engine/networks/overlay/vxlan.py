@@ -64,7 +64,7 @@ def _iproute() -> Iterator[IPRoute]:
 
 
 def mac(address: str) -> str:
-    """The hardware address that belongs to an address on an overlay."""
+    """The MAC address that belongs to an address on an overlay."""
     return mac_of(ip_address(address))
 
 
@@ -189,7 +189,7 @@ def _address_of(hardware: str) -> str:
 
 
 def _read() -> tuple[dict[str, str], dict[str, str]]:
-    """(address to hardware address, hardware address to node) of the VXLAN link's permanent entries."""
+    """(address to MAC address, MAC address to node) of the VXLAN link's permanent entries."""
     index = socket.if_nametoindex(VXLAN)
     with _iproute() as ip:
         neighbours = {

@@ -2,7 +2,7 @@
 
 Invariant: a port is either free, or in `_held` with an open socket. TCP sockets also listen: only a listening socket
 keeps programs with SO_REUSEADDR from binding, and a listening socket can be bound despite sockets in TIME_WAIT. These
-sockets accept nothing: nftables redirects new connections before, or a relay accepts them.
+sockets accept nothing: nftables redirects new connections before, or a proxy accepts them.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ class HostPorts:
         """By protocol, the last port that was chosen here: the next one is higher, as with dockerd."""
 
     def take(self, requested: PortRequest) -> int:
-        """Reserve a port for the wish. Raises PortInUse with Docker's text; nothing is kept then."""
+        """Reserve a port for the request. Raises PortInUse with Docker's text; nothing is kept then."""
         if not requested.host_ports:
             return self._take_ephemeral(requested)
         failure: OSError | None = None
@@ -185,7 +185,7 @@ class HostPorts:
         raise PortInUse(f"all ports of {requested.host_ip} are allocated")
 
     def _hold_all(self, requested: PortRequest, port: int) -> int:
-        """All addresses of the wish or none."""
+        """All addresses of the request or none."""
         self._hold(requested.protocol, requested.host_ip, port)
         if requested.twin:
             try:

@@ -22,8 +22,8 @@ from worker.engine.networks.store import NetworkStore
 def with_ports(
     record: SandboxRecord, catalog: NetworkStore, kernel: SandboxKernel, config: NetworkConfig
 ) -> SandboxRecord:
-    """Reserve the wished ports of the host, unless ports are reserved already or no network allows publishing. Raises
-    PortInUse in Docker's words; nothing is reserved then."""
+    """Reserve the requested ports of the host, unless ports are reserved already or no network allows publishing.
+    Raises PortInUse in Docker's words; nothing is reserved then."""
     ends = record.publishing if record.ports or record.publish_all else ()
     if not ends or record.on_host:
         return record
@@ -52,8 +52,8 @@ def with_ports(
 
 
 def led_on(record: SandboxRecord) -> SandboxRecord:
-    """Lead published ports to the endpoint of the default route: by that the answers leave. Ports for which no endpoint
-    remains are left out. Pure."""
+    """Lead published ports to the endpoint of the default route: by that the responses leave. Ports for which no
+    endpoint remains are left out. Pure."""
     ends = record.publishing
     led = (replace(port, container_ip=_target(ends, port.protocol, port.host_ip)) for port in record.on_host)
     return replace(record, published=_with_direct(record, (port for port in led if port.container_ip)))
@@ -69,7 +69,7 @@ def _target(ends: Sequence[EndpointRecord], protocol: str, host_ip: str) -> str:
 
 
 def _translated(requested_items: Iterable[PortRequest], ends: Sequence[EndpointRecord]) -> Iterator[PortRequest]:
-    """The wishes without the host's addresses of a routed family: no port of the host is taken there."""
+    """The requests without the host's addresses of a routed family: no port of the host is taken there."""
     for requested in requested_items:
         if host_ips := [each for each in requested.host_ips if _target(ends, requested.protocol, each)]:
             yield replace(requested, host_ip=host_ips[0], twin="".join(host_ips[1:]))
@@ -82,7 +82,7 @@ def _with_direct(record: SandboxRecord, on_host: Iterable[PublishedPort]) -> tup
 
 
 def _direct(record: SandboxRecord) -> list[PublishedPort]:
-    """The wished ports at the container's own addresses, where a routed network has the default route. Of a binding
+    """The requested ports at the container's own addresses, where a routed network has the default route. Of a binding
     only the family of its address counts, as with dockerd."""
     ends = record.publishing
     four = next((made.address if made.routed else "" for made in ends if made.address), "")

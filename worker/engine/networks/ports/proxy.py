@@ -1,7 +1,7 @@
 """Carries connections and datagrams from IPv6 addresses of the host to containers, where no rule of the kernel can: to
 containers without an IPv6 address, and from `::1`.
 
-The routing mesh's relay does the work, in a process of its own. The process outlives the daemon. A host without such
+The routing mesh's proxy does the work, in a process of its own. The process outlives the daemon. A host without such
 ports has no such process.
 """
 
@@ -26,13 +26,13 @@ from worker.engine.networks.proxy.table import Entry
 log = logging.getLogger(__name__)
 
 IDLE_S: Final = 10.0
-"""How long a relay without ports waits for the next container."""
+"""How long a proxy without ports waits for the next container."""
 AGAIN_S: Final = 5.0
-"""Pause before the next try after the relay has failed."""
+"""Pause before the next try after the proxy has failed."""
 
 _UDP: Final = 1 << 160
 _PROTOCOLS: Final = {"tcp": 0, "udp": _UDP}
-"""Protocols of relayed ports. The value is set in the number that names such a port to the relay."""
+"""Protocols of proxied ports. The value is set in the number that names such a port to the proxy."""
 
 
 def carries(config: NetworkConfig) -> bool:
@@ -41,7 +41,7 @@ def carries(config: NetworkConfig) -> bool:
 
 
 def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
-    """The relay's entries for the ports that need the relay. Pure."""
+    """The proxy's entries for the ports that need the proxy. Pure."""
     return {
         number((port.host_ip, port.host_port)) | _PROTOCOLS[port.protocol]: Entry(
             port.container_port, (port.container_ip,), plain=True
@@ -52,28 +52,28 @@ def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
 
 
 def held(known: int) -> tuple[str, str, int]:
-    """(protocol, address, port) of a relay's number. Pure."""
+    """(protocol, address, port) of a proxy's number. Pure."""
     protocol = "udp" if known & _UDP else "tcp"
     return protocol, *listen_address(known & ~_UDP)
 
 
 class PortProxy:
-    """One per daemon. Containers start without waiting for the relay. Until the relay has a port, connections wait in
+    """One per daemon. Containers start without waiting for the proxy. Until the proxy has a port, connections wait in
     the socket that reserves the port."""
 
     def __init__(self, directory: Path, ports: HostPorts) -> None:
-        """`directory`: for the relay's socket."""
+        """`directory`: for the proxy's socket."""
         self._changed = asyncio.Event()
         self._proxy_client = ProxyClient(directory, self._changed.set)
         self._ports = ports
         self._wanted: dict[int, Entry] = {}
         self._found: set[int] = set()
-        """Ports of a relay that ran on without a daemon, until `begin`."""
+        """Ports of a proxy that ran on without a daemon, until `begin`."""
         self._talking = asyncio.Lock()
         self._owner = TaskOwner("carrier")
 
     async def take_up(self) -> None:
-        """Take over the sockets of a relay that ran on without a daemon. `begin` must follow."""
+        """Take over the sockets of a proxy that ran on without a daemon. `begin` must follow."""
         try:
             for known, listener in (await self._proxy_client.find()).items():
                 self._ports.take_up(*held(known), listener)
@@ -92,8 +92,8 @@ class PortProxy:
             self._ports.give_back(*held(known))
 
     async def close(self) -> None:
-        """A relay with ports runs on."""
-        async with self._talking:  # a relay may just be starting
+        """A proxy with ports runs on."""
+        async with self._talking:  # a proxy may just be starting
             await self._owner.close()
         if not (self._wanted or self._found):
             await self._bring()
@@ -124,7 +124,7 @@ class PortProxy:
         self._changed.set()
 
     async def _follow(self) -> None:
-        """Tell the relay of each change."""
+        """Notify the proxy of each change."""
         while True:
             await self._changed.wait()
             self._changed.clear()
@@ -143,7 +143,7 @@ class PortProxy:
         return True
 
     async def _bring(self) -> bool:
-        """Bring the relay to the wanted ports. Without ports no relay runs. Returns whether the relay has followed."""
+        """Bring the proxy to the wanted ports. Without ports no proxy runs. Returns whether the proxy has followed."""
         async with self._talking:
             wanted, listeners = dict(self._wanted), {}
             for known in wanted:

@@ -1,1 +1,1 @@
-"""The relay of the routing mesh, for connections with a PROXY protocol header."""
+"""The proxy of the routing mesh, for connections with a PROXY protocol header."""

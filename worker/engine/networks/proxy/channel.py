@@ -1,10 +1,10 @@
-"""The protocol between the daemon and the relay: lines of JSON over a unix socket, some with a descriptor. Standard
+"""The protocol between the daemon and the proxy: lines of JSON over a unix socket, some with a descriptor. Standard
 library only.
 
-The daemon sends lines, and the relay answers each line in order. A line has at most one descriptor. After an answer
-with `error`, the relay closes the connection. The relay may be older or newer than the daemon, so `hello`, `lend`,
-`drop` and `retire` must keep their meaning. `port` is the number of a listening socket: the port itself for a socket
-on all IPv4 addresses (`entrances.number`).
+The daemon sends lines, and the proxy answers each line in order. A line has at most one descriptor. After a response
+with `error`, the proxy closes the connection. The proxy may be older or newer than the daemon, so `hello`, `lend`,
+`drop` and `retire` must keep their meaning. `port` is the number of a listening socket: the port itself for a socket on
+all IPv4 addresses (`entrances.number`).
 
 | line | the relay |
 |---|---|

@@ -1,7 +1,7 @@
-"""The daemon's side of the relay: finds the running relay or starts one, and sends it the targets of ports.
+"""The daemon's side of the proxy: finds the running proxy or starts one, and sends it the targets of ports.
 
-A relay outlives the daemon. A relay of another version keeps its open connections, and a new relay gets the new
-connections. If a relay was killed, the next `serve` starts another. A relay that does not answer twice in a row is
+A proxy outlives the daemon. A proxy of another version keeps its open connections, and a new proxy gets the new
+connections. If a proxy was killed, the next `serve` starts another. A proxy that does not answer twice in a row is
 killed. Not safe for concurrent use: the mesh makes one change at a time.
 """
 
@@ -37,26 +37,26 @@ _ENVIRONMENT = {"LC_ALL": "C.UTF-8"}
 
 @cache
 def version() -> str:
-    """Version of the relay that this program would start. Every change of the relay's files changes it."""
+    """Version of the proxy that this program would start. Every change of the proxy's files changes it."""
     files = [Path(__file__).parents[2] / "runtime" / "reactor.py"]
     files += [PROGRAM.with_name(f"{name}.py") for name in ("main", "channel", "datagrams", "header", "stream", "table")]
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:16]
 
 
 class Link:
-    """A connection to one relay. Blocking. Raises OSError (TimeoutError after ANSWER_S) and ValueError."""
+    """A connection to one proxy. Blocking. Raises OSError (TimeoutError after ANSWER_S) and ValueError."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.entries: dict[int, Entry] = {}
-        """The entries last sent to the relay."""
+        """The entries last sent to the proxy."""
         self.gate = 0
-        """Inode of the namespace that the relay has entered."""
+        """Inode of the namespace that the proxy has entered."""
         self.current = False
-        """The relay has this program's version and accepts new ports."""
+        """The proxy has this program's version and accepts new ports."""
         self.retired = False
         self.ports: set[int] = set()
-        """Ports for which the relay has listening sockets."""
+        """Ports for which the proxy has listening sockets."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._channel = Channel(connection)
         try:
@@ -77,7 +77,7 @@ class Link:
         self.ports = set(response["ports"])
 
     def ask(self, message: Message, descriptor: int | None = None) -> tuple[Message, int | None]:
-        """Say a line and hear the answer."""
+        """Say a line and hear the response."""
         self._channel.send(message, descriptor)
         while not (answers := self._channel.read()):
             pass
@@ -86,7 +86,7 @@ class Link:
         return answers[0]
 
     def borrow(self) -> dict[int, socket.socket]:
-        """Duplicates of the relay's listening sockets, by port."""
+        """Duplicates of the proxy's listening sockets, by port."""
         found = {}
         for port in sorted(self.ports):
             _, descriptor = self.ask({"do": "lend", "port": port})
@@ -95,7 +95,7 @@ class Link:
         return found
 
     def enter(self, namespace: Path) -> None:
-        """Let the relay connect to tasks from this namespace."""
+        """Let the proxy connect to tasks from this namespace."""
         descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
         try:
             inode = os.fstat(descriptor).st_ino
@@ -106,7 +106,7 @@ class Link:
             os.close(descriptor)
 
     def serve(self, wanted: Mapping[int, Entry], listeners: Mapping[int, socket.socket], *, all_of_it: bool) -> int:
-        """Send the relay its new entries, or all entries; returns the number of ports that have changed."""
+        """Send the proxy its new entries, or all entries; returns the number of ports that have changed."""
         changed = 0
         for port, entry in wanted.items():
             if not all_of_it and self.entries.get(port) == entry:
@@ -121,63 +121,63 @@ class Link:
         return changed
 
     def drop(self, ports: Collection[int], lingering: Collection[int]) -> None:
-        """Let the relay accept no more connections on these ports; on the ports of `lingering`, after a moment."""
+        """Let the proxy accept no more connections on these ports; on the ports of `lingering`, after a moment."""
         for port in ports:
             self.ask({"do": "drop", "port": port, "linger": port in lingering})
             self.ports.discard(port)
             self.entries.pop(port, None)
 
     def retire(self) -> None:
-        """Let the relay end with its last connection."""
-        self.retired = True  # set before the request, because the relay may end before it answers
+        """Let the proxy end with its last connection."""
+        self.retired = True  # set before the request, because the proxy may end before it answers
         self.ask({"do": "retire"})
 
     def close(self) -> None:
-        """Close the connection. The relay runs on."""
+        """Close the connection. The proxy runs on."""
         self._channel.close()
         os.close(self.pidfd)
 
 
 class ProxyClient:
-    """All relays of this host. Without relayed ports, no process runs."""
+    """All proxies of this host. Without proxied ports, no process runs."""
 
     def __init__(self, directory: Path, ended: Callable[[], None]) -> None:
         """
         Args:
-            directory: for the relays' sockets; made with the first relay.
-            ended: called from the event loop when a relay has ended, expected or not.
+            directory: for the proxies' sockets; made with the first proxy.
+            ended: called from the event loop when a proxy has ended, expected or not.
         """
         self._directory = directory
         self._ended = ended
         self._pool = Pool("relay", 1)
         self._links: dict[Path, Link] = {}
-        """All running relays."""
+        """All running proxies."""
         self._current: Link | None = None
-        """The relay for new connections."""
+        """The proxy for new connections."""
         self._gone: list[Link] = []
         """To be closed when nobody is talking."""
         self._silent: set[Path] = set()
 
     @property
     def present(self) -> bool:
-        """Whether any relay runs, even if only for open connections."""
+        """Whether any proxy runs, even if only for open connections."""
         return bool(self._links)
 
     @property
     def serving(self) -> bool:
-        """Whether a relay accepts new connections."""
+        """Whether a proxy accepts new connections."""
         return self._current is not None
 
     async def close(self) -> None:
-        """Close the connections to all relays. The relays run on."""
+        """Close the connections to all proxies. The proxies run on."""
         await asyncio.to_thread(self._pool.close)
         for link in list(self._links.values()):
             self._forget(link)
         self._close_gone()
 
     async def find(self) -> dict[int, socket.socket]:
-        """Connect to running relays that are not known yet. Returns duplicates of their listening sockets, by port, for
-        the caller to close. Raises Internal when a relay does not answer."""
+        """Connect to running proxies that are not known yet. Returns duplicates of their listening sockets, by port,
+        for the caller to close. Raises Internal when a proxy does not answer."""
         self._close_gone()
         found: dict[int, socket.socket] = {}
         for path in sorted(self._directory.glob("*.sock")):
@@ -201,7 +201,7 @@ class ProxyClient:
         Args:
             listeners: sockets by port; a port without a socket is left out.
             ingress_sandbox: the namespace from which tasks are reached; None for the host's own.
-            all_of_it: send all entries, also those that the relay should know.
+            all_of_it: send all entries, also those that the proxy should know.
 
         Raises Internal.
         """
@@ -217,10 +217,10 @@ class ProxyClient:
                 await self._talk(link, partial(link.drop, gone, ()))
 
     async def keep_only(self, wanted: Collection[int], held: Collection[int]) -> None:
-        """Stop relaying all other ports. A relay without ports ends with its last connection.
+        """Stop relaying all other ports. A proxy without ports ends with its last connection.
 
         Args:
-            held: ports that are still published but no longer relayed: connections may be on their way.
+            held: ports that are still published but no longer proxied: connections may be on their way.
 
         Raises Internal.
         """
@@ -253,7 +253,7 @@ class ProxyClient:
         return link
 
     async def _connect(self, path: Path) -> Link | None:
-        """None if no relay listens there any more."""
+        """None if no proxy listens there any more."""
         try:
             link = await self._pool.run(Link, path)
         except (ConnectionRefusedError, FileNotFoundError, ProcessLookupError):
@@ -268,7 +268,7 @@ class ProxyClient:
         return link
 
     async def _talk(self, link: Link, conversation: Callable[[], T]) -> T:
-        """Raises Internal; then the link is given up, and found again if the relay lives."""
+        """Raises Internal; then the link is given up, and found again if the proxy lives."""
         try:
             result = await self._pool.run(conversation)
         except (OSError, ValueError, LookupError) as error:
@@ -282,7 +282,7 @@ class ProxyClient:
         return result
 
     def _noticed(self, link: Link) -> None:
-        """The relay's process has ended."""
+        """The proxy's process has ended."""
         self._forget(link)
         if not link.retired:
             log.error("relay ended, with its connections pid=%d why=%r", link.pid, _trace(link.path))
@@ -303,7 +303,7 @@ class ProxyClient:
 
 
 def _trace(path: Path) -> str:
-    """The error message of a relay that has crashed. The file with the message is removed."""
+    """The error message of a proxy that has crashed. The file with the message is removed."""
     file = path.with_name(path.name + ".err")
     try:
         text = file.read_text(errors="replace")

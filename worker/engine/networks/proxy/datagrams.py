@@ -1,7 +1,7 @@
-"""Relayed datagrams of one port. Standard library only.
+"""Proxied datagrams of one port. Standard library only.
 
-Each client has a socket of its own towards the server, so the server's answers find their way back. A client hears from
-the address that the client has sent to.
+Each client has a socket of its own towards the server, so the server's responses find their way back. A client hears
+from the address that the client has sent to.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""The relay: passes connections and datagrams of some published ports to tasks or containers, some connections with a
+"""The proxy: passes connections and datagrams of some published ports to tasks or containers, some connections with a
 PROXY protocol header.
 
-Run as `python -I -S main.py SOCKET VERSION`. The command returns as soon as the relay listens at SOCKET; the relay
-runs on in the background. It does not need the daemon: if the daemon dies, the next daemon finds the relay by its
-socket. The relay ends after it was told to retire and its last connection has ended. `channel.py` describes the
-daemon's messages. Standard library only.
+Run as `python -I -S main.py SOCKET VERSION`. The command returns as soon as the proxy listens at SOCKET; the proxy runs
+on in the background. It does not need the daemon: if the daemon dies, the next daemon finds the proxy by its socket.
+The proxy ends after it was told to retire and its last connection has ended. `channel.py` describes the daemon's
+messages. Standard library only.
 
-The daemon passes listening sockets to the relay and keeps duplicates. If the relay is killed, new connections wait in
-these sockets for the next relay. All other sockets of the mesh's relay are in the namespace of the mesh's gate, which
-reaches the tasks of every host.
+The daemon passes listening sockets to the proxy and keeps duplicates. If the proxy is killed, new connections wait in
+these sockets for the next proxy. All other sockets of the mesh's proxy are in the namespace of the ingress sandbox,
+which reaches the tasks of every host.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ CLONE_NEWNET = 0x40000000
 
 @dataclass
 class Port:
-    """A relayed port."""
+    """A proxied port."""
 
     listener: socket.socket
     entry: Entry
@@ -88,7 +88,7 @@ class Proxy:
         self.reactor.add(control.fileno(), IN, self._greet)
 
     def run(self) -> None:
-        """Serve until the relay is retired and has no connection left."""
+        """Serve until the proxy is retired and has no connection left."""
         while not self._retired or self._open or self._ports:
             self.reactor.turn(self._timeout())
             busy, self._busy = self._busy, set()
@@ -149,7 +149,7 @@ class Proxy:
                 client, address = port.listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # descriptors or memory are short: asking on would only use up the processor
+            except OSError:  # descriptors or memory are short: asking on would only use up the CPU
                 self._pause()
                 return
             self._take(port, client, address)
@@ -268,7 +268,7 @@ class Proxy:
         if port.datagrams is not None:
             port.datagrams.end_all()
         elif port.closes_s is not None:
-            port.listener.listen(0)  # this relay accepts no more connections there
+            port.listener.listen(0)  # this proxy accepts no more connections there
         self._buried.append(port.listener)
 
 
@@ -298,7 +298,7 @@ def _enter(namespace: int) -> None:
 
 
 def main(path: str, version: str) -> None:
-    """Start the relay as a background process; return when the relay listens at `path`."""
+    """Start the proxy as a background process; return when the proxy listens at `path`."""
     ready, notify = os.pipe()
     if os.fork() != 0:
         os.close(notify)
@@ -306,11 +306,11 @@ def main(path: str, version: str) -> None:
     try:
         control = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         control.bind(path)
-        # in the relay's own process, because the daemon asks the kernel for the id of the listening process
+        # in the proxy's own process, because the daemon asks the kernel for the id of the listening process
         control.listen(16)
         control.setblocking(False)
         relay = Proxy(control, version)
-        keep([Capability.SYS_ADMIN], for_good=True)  # to enter the gate's namespace
+        keep([Capability.SYS_ADMIN], for_good=True)  # to enter the ingress sandbox's namespace
         os.write(notify, b"1")
         os.close(notify)
         _detach()

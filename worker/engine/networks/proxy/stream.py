@@ -1,4 +1,4 @@
-"""One relayed connection between a client and a server. Standard library only.
+"""One proxied connection between a client and a server. Standard library only.
 
 Rules: No call blocks. At most READ_BYTES wait for a peer that does not read; meanwhile nothing is read from the other
 side. The end of one direction and a reset are passed on as such. After READS reads, other streams get a turn.
@@ -51,7 +51,7 @@ class End:
         self.failed = False
         """The peer has reset the connection or has vanished. Bytes that arrived before the reset can still be read."""
         self.finished = False
-        """The peer was told that no more data follows."""
+        """The peer was notified that no more data follows."""
         self.waiting = b""
         """Data for this peer that was not sent yet."""
 
@@ -84,7 +84,7 @@ class End:
 
 
 class Owner(Protocol):
-    """The relay, as its streams see it."""
+    """The proxy, as its streams see it."""
 
     reactor: Reactor
 

@@ -1,4 +1,4 @@
-"""The targets of relayed ports. Pure; standard library only, because the relay and the daemon share this module."""
+"""The targets of proxied ports. Pure; standard library only, because the proxy and the daemon share this module."""
 
 from __future__ import annotations
 

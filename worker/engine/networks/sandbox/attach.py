@@ -1,4 +1,4 @@
-"""The networks of containers that start and end."""
+"""Attaches a container to its networks when it starts, and detaches it when it exits."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Attacher:
         self._moved = moved
 
     async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
-        """See `parts.Networks.attach`."""
+        """See `interfaces.Networks.attach`."""
         async with self._deps.turns.of(request.container_id):
             await self._detach(request.container_id)
             # A container that starts again has its address again: others may have looked it up only once.
@@ -93,7 +93,7 @@ class Attacher:
         return sandbox_plan.sandbox(request, networks, self._deps.catalog, self._namespaces, files_of)
 
     async def detach(self, container_id: str) -> None:
-        """See `parts.Networks.detach`. Ports and namespace are gone on return."""
+        """See `interfaces.Networks.detach`. Ports and namespace are gone on return."""
         async with self._deps.turns.of(container_id):
             with self.detached.timed():
                 await self._detach(container_id)
@@ -108,7 +108,7 @@ class Attacher:
         self._emit_disconnects("disconnect", record)
 
     def _emit_disconnects(self, action: str, record: SandboxRecord) -> None:
-        """Publish an event for each endpoint. An overlay has no name to tell once the managers have taken the overlay
+        """Publish an event for each endpoint. An overlay has no name to report once the managers have taken the overlay
         away."""
         for made in record.endpoints:
             if (network := self._deps.catalog.networks.get(made.network_id)) is not None:

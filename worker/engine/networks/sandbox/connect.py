@@ -25,7 +25,7 @@ class LiveEndpoints:
         self._moved = moved
 
     async def rename(self, container_id: str, name: str) -> None:
-        """See `parts.Networks.rename`."""
+        """See `interfaces.Networks.rename`."""
         async with self._deps.turns.of(container_id), self._deps.changes:
             record = self._deps.sandboxes.get(container_id)
             if record is None or record.container_name == name:
@@ -35,7 +35,7 @@ class LiveEndpoints:
             self._deps.sandboxes.remember(record)
 
     async def connect(self, container_id: str, network: str, settings: EndpointSettings) -> EndpointSettings:
-        """See `parts.Networks.connect`."""
+        """See `interfaces.Networks.connect`."""
         validate.check_settings(settings)
         async with self._deps.turns.of(container_id), self._deps.changes:
             before = self._deps.sandboxes.running(container_id)
@@ -47,8 +47,8 @@ class LiveEndpoints:
         return views.endpoint_view(record.endpoints[len(before.endpoints)])
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None:
-        """See `parts.Networks.disconnect`. Published ports of the removed endpoint lead to a remaining endpoint from
-        then on, if possible. `force` makes no difference: the endpoint is removed in any case."""
+        """See `interfaces.Networks.disconnect`. Published ports of the removed endpoint lead to a remaining endpoint
+        from then on, if possible. `force` makes no difference: the endpoint is removed in any case."""
         async with self._deps.turns.of(container_id), self._deps.changes:
             record = self._deps.sandboxes.running(container_id)
             left = self._deps.catalog.resolve(network)

@@ -61,7 +61,7 @@ class SandboxKernel:
         *,
         open_router: bool,
     ) -> None:
-        """`notes`: see `Forwarding`, and for the socket of the relay; the others: see `HostRules`."""
+        """`notes`: see `Forwarding`, and for the socket of the proxy; the others: see `HostRules`."""
         self.table = table
         self.rules = HostRules(table, wanted, Forwarding(notes), open_router=open_router)
         self.ports = HostPorts()
@@ -290,7 +290,7 @@ def _make(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
 
 def _remove_namespace(path: Path, interfaces: Sequence[str]) -> None:
     """Remove a sandbox's macvlan links, then the namespace. The kernel would remove the links some time after the
-    namespace, and until then no other container could have the hardware addresses on the parent."""
+    namespace, and until then no other container could have the MAC addresses on the parent."""
     for name in interfaces if netns.is_namespace(path) else ():
         links.remove_inside(path, name)
     netns.remove(path)

@@ -61,7 +61,7 @@ def wanted_networks(request: NetworkRequest, catalog: NetworkStore) -> list[Netw
 
 
 def settings_for(network: NetworkRecord, request: NetworkRequest) -> EndpointSettings:
-    """The request's wishes for a network, under its name or id."""
+    """The request's settings for a network, under its name or id."""
     for key in (network.name, network.id, "default" if network.name == "bridge" else ""):
         if key in request.endpoints:
             return request.endpoints[key]
@@ -99,7 +99,7 @@ def sandbox(
         files_of=files_of,
     )
     requests = [(network, settings_for(network, request)) for network in networks]
-    if requests and not requests[0][1].mac_address:  # the container's own hardware address is for its first network
+    if requests and not requests[0][1].mac_address:  # the container's own MAC address is for its first network
         requests[0] = networks[0], replace(requests[0][1], mac_address=request.mac_address)
     record = _joined(record, requests, catalog)
     if (
@@ -118,7 +118,7 @@ def connected(
 
     Raises:
         Forbidden: the container can't join any network, can't join `network`, or has joined `network` already.
-        Conflict, InvalidArgument, Unavailable: no address, or not the wished address.
+        Conflict, InvalidArgument, Unavailable: no address, or not the requested address.
     """
     _refuse_shared(sandbox)
     if network.config_only:
@@ -180,7 +180,7 @@ def needs_dns(sandbox: SandboxRecord, catalog: NetworkStore) -> bool:
 def _joined(
     sandbox: SandboxRecord, requests: Iterable[tuple[NetworkRecord, EndpointSettings]], catalog: NetworkStore
 ) -> SandboxRecord:
-    """The sandbox with an endpoint more for each wish. On failure no address stays allocated."""
+    """The sandbox with an endpoint more for each requested network. On failure no address stays allocated."""
     record = sandbox
     try:
         for network, settings in requests:

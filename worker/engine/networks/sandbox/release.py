@@ -1,5 +1,5 @@
-"""The end of leaving networks. The kernel removes links some time after their namespace. Only then are the addresses
-free for other containers, and the records gone."""
+"""Releases endpoints after a container has left their networks. The kernel removes links some time after their
+namespace. Only then are the addresses free for other containers, and the records gone."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Networking after a start of the daemon. Sandboxes of running containers are taken up again. Everything half-made by a
-crash is removed."""
+"""Restores sandboxes when the daemon starts. Sandboxes of running containers are taken up again. Everything half-made
+by a crash is removed."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class SandboxRestorer:
         await self._deps.kernel.rules.write()
 
     async def reconcile(self, running: Collection[str]) -> None:
-        """Keep the sandboxes of `running` and of the mesh's gate, and remove all other sandboxes."""
+        """Keep the sandboxes of `running` and the ingress sandbox, and remove all other sandboxes."""
         for record in list(self._deps.sandboxes.all()):
             if record.container_id == model.INGRESS_SANDBOX:
                 stays = bool(await self._deps.kernel.namespace_of(record))
@@ -86,8 +86,8 @@ class SandboxRestorer:
 
     async def _run_on(self, record: SandboxRecord) -> None:
         """Take up the sandbox of a container that ran on without a daemon: only the DNS server has to be started again.
-        An endpoint without a link was being made or removed when the daemon ended. Nobody was told of the endpoint
-        yet, so the endpoint is removed."""
+        An endpoint without a link was being made or removed when the daemon ended. Nobody has seen the endpoint yet, so
+        the endpoint is removed."""
         if not await self._deps.kernel.namespace_of(record):
             log.warning("no network namespace any more container=%s", record.container_id)
             return
