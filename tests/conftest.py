@@ -12,6 +12,8 @@ import pytest_asyncio
 
 from tests.conformance.plugin import Recorder
 
+pytest.register_assert_rewrite("tests.support")
+
 GRPC_ENDS_S = 5.0
 
 

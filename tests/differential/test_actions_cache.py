@@ -16,9 +16,9 @@ from lab.paths import NEWEST, ROOT, LabError, base_environment, newer_environmen
 from lab.wait import until
 from tests.actions_service import READ, WRITE, token
 from tests.differential.conftest import RUN
-from tests.differential.test_build_caches import BELOW, DOCKERFILE, build, forget
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
+from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
 
 pytestmark = pytest.mark.thorough
 PORT = 5001

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,21 +14,9 @@ from lab.paths import newer, newer_environment
 from tests.differential.conftest import RUN
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
+from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
 
-DOCKERFILE = f"""FROM {REGISTRY}:5000/library/busybox AS made
-ARG WHO=you
-ENV GREETING=hello
-WORKDIR /w
-COPY *.txt dir ./
-RUN env >said && cat /proc/sys/kernel/random/uuid >once
-FROM {REGISTRY}:5000/library/busybox
-COPY --chmod=640 a.txt /kept/
-COPY --from=made /w /w
-RUN cat /w/b >/b
-"""
 CACHE = f"{REGISTRY}:5000/cache"
-BELOW = ["WORKDIR /w", "COPY *.txt dir ./", "RUN env >said && cat /proc/sys/kernel/random/uuid >once"]
-"""The steps of the first stage, whose files are in no result."""
 
 
 @contextmanager
@@ -47,21 +34,6 @@ def engines(home: Path) -> Iterator[dict[str, Cli]]:
             (home / name).mkdir()
             found[name] = Cli(Api(lab.socket(host)), home / name)
         yield found
-
-
-def build(docker: Cli, context: Path, *options: str) -> list[str]:
-    """Returns the steps that were not found in a cache."""
-    code, said = docker.told("build", "--progress=plain", *options, str(context))
-    assert code == 0, said
-    titles = dict(re.findall(r"^#(\d+) \[(?!internal)[^]]* \d/\d\] (?!FROM)(.*)$", said, re.MULTILINE))
-    # BuildKit says only of some that they are cached, and of others that their layers come.
-    cached = re.findall(r"^#(\d+) (?:CACHED|sha256:|extracting sha256:)", said, re.MULTILINE)
-    return [title for number, title in titles.items() if number not in cached]
-
-
-def forget(docker: Cli) -> None:
-    for kind in ("builder", "system"):
-        docker(kind, "prune", "-af")
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ import sys
 from typing import Any
 
 from lab.lab import Lab
-from tests.e2e.test_swarm import HOSTS, cli, wait_running
+from tests.support.swarm_cli import HOSTS, cli, wait_running
 
 PYTHON_MOUNTS = [f"--mount=type=bind,source={path},target={path},readonly" for path in ("/lib", "/lib64", "/usr")]
 """In the order in which the docker CLI writes them back: any update would replace the tasks else."""

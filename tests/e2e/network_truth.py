@@ -23,7 +23,7 @@ from urllib.parse import quote
 from lab.lab import Lab
 from lab.paths import LabError
 from tests.e2e.networks import APP, HEALTHY, check
-from tests.e2e.test_swarm import HOSTS, cli, wait_running
+from tests.support.swarm_cli import HOSTS, cli, wait_running
 
 CLIENTS = "cli"
 CLIENT_FILTER = json.dumps({"label": [f"com.docker.swarm.service.name={CLIENTS}"]})

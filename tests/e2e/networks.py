@@ -13,7 +13,7 @@ import pytest
 
 from lab.lab import Lab
 from lab.wait import until
-from tests.e2e.test_swarm import HOSTS, cli, wait_running
+from tests.support.swarm_cli import HOSTS, cli, wait_running
 
 NET = "net"
 HEALED_S = 30

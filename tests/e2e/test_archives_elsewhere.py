@@ -6,7 +6,7 @@ from lab.dockerd import dockerd, load
 from lab.unixhttp import ask
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import running
-from tests.integration.test_images_today import built
+from tests.support.image_api import built
 
 
 def test_an_archive_of_today_in_dockerd() -> None:

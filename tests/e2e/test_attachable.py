@@ -8,7 +8,7 @@ from lab.lab import Lab
 from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.networks import web
-from tests.e2e.test_swarm import cli
+from tests.support.swarm_cli import cli
 
 SLEEP = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 SERVE = ("busybox", "sh", "-c", "echo from-db >/index.html; trap 'exit 0' TERM; httpd -f -p 80 -h / & wait")

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import http.client
 import os
-import random
 
 import pytest
 
@@ -19,60 +18,14 @@ from lab.paths import LabError
 from lab.state import alive
 from lab.wait import until
 from tests.e2e.client import Docker
-from tests.e2e.test_crashes import User, settled
+from tests.support.crash_points import ALL, Always, Driver
+from tests.support.crashes import settled
 
 LONG = bool(os.environ.get("SHOAL_LONG"))
-ALL = sorted(
-    point
-    for point in faultpoint.POINTS
-    if not point.startswith(("image.", "layer.", "parent.", "plugin.", "files.", "records.images.", "records.plugins."))
-)
 NEAR_ANOTHER = {"records.image_holds.before", "monitor.forked", "removal.volumes", "netns.removed"}
 """What they leave is what a neighbour leaves, too."""
 POINTS = ALL if LONG else [each for each in ALL if each not in NEAR_ANOTHER and not each.endswith(".after")]
 TIMES = (1, 2, 3, 4) if LONG else (1,)
-CIRCLES = 5
-"""Of a whole life; in each of them every point is reached at least once."""
-
-
-class Always(random.Random):
-    """Every container has a network and a port."""
-
-    def random(self) -> float:
-        return 0.0
-
-
-class Driver(User):
-    """A user who does everything once, in order, again and again."""
-
-    def until_it_dies(self, point: str) -> None:
-        """Fails the test if the engine does not."""
-        for _ in range(CIRCLES):
-            try:
-                self.circle()
-            except (OSError, http.client.HTTPException):
-                return
-        raise AssertionError(f"{point} was never reached")
-
-    def leave_nothing(self) -> None:
-        if self.container != "absent":
-            self.remove()
-        if self.volume == "present":
-            self.toggle_volume()
-        if self.network == "present":
-            self.toggle_network()
-
-    def circle(self) -> None:
-        if self.network == "absent":
-            self.toggle_network()
-        if self.container == "absent":
-            self.create()
-        if self.container == "stopped":
-            self.start()
-        self.toggle_connection()
-        self.toggle_connection()
-        self.kill()
-        self.leave_nothing()
 
 
 @pytest.mark.timeout(60 + 20 * len(POINTS) * len(TIMES))

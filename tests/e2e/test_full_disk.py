@@ -17,8 +17,8 @@ from lab.unixhttp import Answer
 from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
-from tests.e2e.test_crash_points import Always, Driver
-from tests.e2e.test_crashes import settled
+from tests.support.crash_points import Always, Driver
+from tests.support.crashes import settled
 
 ONE_OF = range(2, 41) if os.environ.get("SHOAL_LONG") else (2, 5, 7)
 DATA = "/var/lib/shoal"

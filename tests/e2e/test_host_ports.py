@@ -13,7 +13,7 @@ import pytest
 from lab.lab import Lab
 from lab.wait import until
 from tests.e2e.client import Today, fetch
-from tests.e2e.test_swarm import wait_running
+from tests.support.swarm_cli import wait_running
 
 ANSWER = """
 import socket

@@ -32,7 +32,7 @@ from tests.e2e.networks import (
     wait_published,
     web,
 )
-from tests.e2e.test_swarm import HOSTS, cli, running_on, wait_running
+from tests.support.swarm_cli import HOSTS, cli, running_on, wait_running
 from worker.engine.networks.overlay.esp import probe
 
 UDP_ECHO = (

@@ -18,7 +18,7 @@ from lab import swarm
 from lab.lab import Lab
 from tests.e2e.network_truth import CLIENTS, client, join_clients, truth, wait_true
 from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, rounds, wait_published, web
-from tests.e2e.test_swarm import HOSTS, cli, wait_running
+from tests.support.swarm_cli import HOSTS, cli, wait_running
 
 pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))

@@ -14,6 +14,7 @@ import pytest
 from lab.lab import Lab
 from lab.paths import LabError
 from lab.wait import until
+from tests.e2e.managers import leader
 from tests.e2e.network_load import Load, app
 from tests.e2e.network_truth import client, join_clients, wait_true
 from tests.e2e.networks import (
@@ -29,7 +30,7 @@ from tests.e2e.networks import (
     wait_published,
     wait_updated,
 )
-from tests.e2e.test_swarm import HOSTS, cli, leader, running_on, wait_running
+from tests.support.swarm_cli import HOSTS, cli, running_on, wait_running
 
 pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
 

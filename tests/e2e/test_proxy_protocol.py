@@ -13,7 +13,7 @@ from lab.lab import Lab
 from lab.wait import until
 from tests.e2e.network_load import Load, app
 from tests.e2e.networks import LONG, NOTHING, check, remove_services, rounds, wait_left_over, wait_updated
-from tests.e2e.test_swarm import HOSTS, cli, running_on
+from tests.support.swarm_cli import HOSTS, cli, running_on
 
 pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
 

@@ -15,7 +15,8 @@ from lab.paths import VENV_BIN, LabError, newer
 from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.managers import leader
-from tests.e2e.test_swarm import HOSTS
+from tests.support.public_stacks import settled
+from tests.support.swarm_cli import HOSTS
 
 STACKS = Path(__file__).parent / "stacks"
 NAMES = sorted(path.stem for path in STACKS.glob("*.yaml"))
@@ -36,18 +37,6 @@ def today(swarm_lab: Lab) -> Iterator[Today]:
 
 def deploy(client: Today, name: str, file: Path | None = None) -> None:
     client.ok("stack", "deploy", "--detach", "-c", str(file or STACKS / f"{name}.yaml"), name)
-
-
-def complete(row: dict[str, str]) -> bool:
-    """`2/2`, `2/2 (max 1 per node)`, or of a job `0/1 (3/3 completed)`."""
-    now, _, more = row["Replicas"].partition(" (")
-    done, wanted = (more.partition(" ")[0] if "completed" in more else now).split("/")
-    return done == wanted != "0"
-
-
-def settled(client: Today, name: str) -> bool:
-    rows = client.rows("stack", "services", name)
-    return bool(rows) and all(map(complete, rows))
 
 
 def wait(client: Today, *names: str) -> None:

@@ -22,7 +22,7 @@ from lab.wait import until
 from tests.e2e.managers import LONG, MANAGERS
 from tests.e2e.networks import rounds
 from tests.e2e.services import NS, Json, spec
-from tests.e2e.test_swarm import HOSTS
+from tests.support.swarm_cli import HOSTS
 
 pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 180)
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))

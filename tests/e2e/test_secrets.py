@@ -13,7 +13,7 @@ from lab.state import alive
 from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.services import Swarm
-from tests.e2e.test_swarm import containers
+from tests.support.swarm_cli import containers
 
 VALUE = "SHOAL-SECRET-77e1"
 STACK = """

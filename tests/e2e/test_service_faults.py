@@ -16,8 +16,10 @@ from lab.lab import Lab
 from lab.paths import VENV_BIN
 from lab.wait import until
 from tests.e2e.client import Docker, Today
-from tests.e2e.services import Json, Swarm, spec
-from tests.e2e.test_swarm import HOSTS, containers, leader, node_is
+from tests.e2e.managers import leader
+from tests.e2e.services import Swarm, spec
+from tests.support.service_faults import replicas, total, until_exact
+from tests.support.swarm_cli import HOSTS, containers, node_is
 
 SEED = random.randrange(2**32)
 
@@ -29,22 +31,6 @@ def brisk(swarm_lab: Lab) -> Iterator[Lab]:
     docker.ok("swarm", "update", "--dispatcher-heartbeat", "1s")
     yield swarm_lab
     docker.ok("swarm", "update", "--dispatcher-heartbeat", "5s")
-
-
-def replicas(count: int) -> Json:
-    return {"Mode": {"Replicated": {"Replicas": count}}}
-
-
-def total(lab: Lab, service: str) -> int:
-    """Containers that run, by the engines' own account."""
-    return sum(map(len, containers(lab, service).values()))
-
-
-def until_exact(lab: Lab, service: str, count: int, via: str = "m1", timeout_s: float = 40) -> list[Json]:
-    """Until the swarm says so and the engines agree."""
-    tasks = Swarm(lab, via).running(service, count, timeout_s)
-    until(lambda: total(lab, service) == count, timeout_s=30, what=f"{count} containers of {service}, no more")
-    return tasks
 
 
 def test_a_worker_paused_for_less_than_its_grace_loses_nothing(brisk: Lab) -> None:

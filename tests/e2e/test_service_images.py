@@ -16,8 +16,8 @@ from lab.paths import ROOT
 from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.services import NS, Json, Swarm, spec
-from tests.e2e.test_service_faults import replicas, until_exact
-from tests.e2e.test_swarm import containers
+from tests.support.service_faults import replicas, until_exact
+from tests.support.swarm_cli import containers
 from worker.exec.images import FRESH_S
 
 PAUSING = {"UpdateConfig": {"Parallelism": 1, "FailureAction": "pause"}}

@@ -16,7 +16,7 @@ from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm
-from tests.e2e.test_swarm import HOSTS
+from tests.support.swarm_cli import HOSTS
 
 CONTEXT = "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker.swarm.task.id={} "
 

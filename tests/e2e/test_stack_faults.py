@@ -9,7 +9,7 @@ from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.managers import MANAGERS
 from tests.e2e.services import Swarm
-from tests.e2e.test_swarm import HOSTS, wait_running
+from tests.support.swarm_cli import HOSTS, wait_running
 
 SLEEP = ("sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 

@@ -13,7 +13,7 @@ from tests.e2e.client import Today
 from tests.e2e.network_load import Load, app
 from tests.e2e.networks import wait_published
 from tests.e2e.services import Swarm
-from tests.e2e.test_swarm import HOSTS
+from tests.support.swarm_cli import HOSTS
 
 WHOLE = """
 services:

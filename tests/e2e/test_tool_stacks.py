@@ -18,8 +18,8 @@ from lab.lab import Lab
 from lab.paths import ROOT
 from lab.wait import until
 from tests.e2e.client import Today, fetch
-from tests.e2e.test_public_stacks import settled
-from tests.e2e.test_swarm import HOSTS
+from tests.support.public_stacks import settled
+from tests.support.swarm_cli import HOSTS
 
 pytestmark = pytest.mark.timeout(300)
 STACKS = Path(__file__).parent / "stacks/tools"

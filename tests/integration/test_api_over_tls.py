@@ -12,7 +12,7 @@ import pytest
 
 from lab.paths import base_environment, newer
 from tests.integration.shoald import NEWEST, Api, running
-from tests.unit.registry.test_certificates import Authority
+from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
 PORT = 2376

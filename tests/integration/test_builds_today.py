@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.shoald import Api
-from tests.integration.test_images_today import built, imported, tar
+from tests.support.image_api import built, imported, tar
 
 pytestmark = pytest.mark.root
 

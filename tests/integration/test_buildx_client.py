@@ -28,9 +28,9 @@ from api.types.disk import CacheRecord
 from api.types.system import SEVERAL_PLATFORMS
 from base.clock import SystemClock
 from lab.paths import TOOLS
+from tests.support.image_archives import docker_archive
 from tests.unit.images.archives import TestImage, digest_of, files
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_archives import docker_archive
 from tests.unit.registry.server import RegistryServer
 from worker.engine.builder.client import Client
 from worker.engine.builder.importing import Importer

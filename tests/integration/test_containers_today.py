@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.integration.shoald import Api
-from tests.integration.test_streams_api import ready
+from tests.support.streams import ready
 
 pytestmark = pytest.mark.root
 BODY = "containers.create.body."

@@ -17,7 +17,7 @@ from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import NetworkCreate
 from tests.integration.networking import alone, ask_from, controller, echo, links, request, sole_address
 from tests.integration.shoald import running
-from tests.integration.test_host_rules import listed
+from tests.support.host_rules import listed
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.syscalls import netns

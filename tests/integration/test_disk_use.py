@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.shoald import Api
-from tests.integration.test_images_today import built, imported
+from tests.support.image_api import built, imported
 
 pytestmark = pytest.mark.root
 MANY = 100

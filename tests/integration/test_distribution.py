@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.integration.test_images_api import Client, client, pull, registry
+from tests.support.image_server import Client, client, pull, registry
 from tests.unit.images.archives import digest_of, two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import io
 import json
 import subprocess
 import sys
-import tarfile
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -14,20 +12,11 @@ from typing import Any
 import pytest
 
 from tests.integration.shoald import APART, Api
+from tests.support.dockerfile_language import context
 
 pytestmark = pytest.mark.root
 
 FILES: dict[str, str] = {"a.txt": "a", "b.txt": "b", "dir/one.txt": "1", "dir/two.md": "2", "dir/sub/three.txt": "3"}
-
-
-def context(dockerfile: str, files: dict[str, str], *, mtime: int = 0) -> bytes:
-    output = io.BytesIO()
-    with tarfile.open(fileobj=output, mode="w") as archive:
-        for name, text in {"Dockerfile": dockerfile, **files}.items():
-            member = tarfile.TarInfo(name)
-            member.size, member.mtime = len(text), mtime
-            archive.addfile(member, io.BytesIO(text.encode()))
-    return output.getvalue()
 
 
 def build(api: Api, dockerfile: str, files: dict[str, str] = FILES, *, mtime: int = 0, **query: Any) -> str:

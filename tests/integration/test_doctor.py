@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
@@ -14,39 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.shoald import Api, running
+from tests.integration.shoald import Api
+from tests.support.doctor import api, doctor, inside
+
+__all__ = ["api"]  # fixtures
 
 pytestmark = pytest.mark.root
-LIMIT_S = 15.0
-"""Some 10 s, and a Python that starts on a busy machine."""
 LISTEN = "import socket, sys; s = socket.create_server(('', int(sys.argv[1]))); print(flush=True); sys.stdin.read()"
-
-
-@pytest.fixture
-def api() -> Iterator[Api]:
-    with running() as found:
-        yield found
-
-
-def inside(api: Api) -> list[str]:
-    return ["nsenter", "-t", str(api.pid), "-n", "-m", "-p"]
-
-
-def doctor(api: Api, *more: str) -> tuple[int, dict[str, list[str]]]:
-    """Its status, and what it says besides `ok`, by its subject."""
-    began = time.monotonic()
-    command = [*inside(api), sys.executable, "-m", "daemon.main", "doctor", "--json", "-H", f"unix://{api.path}"]
-    done = subprocess.run(
-        [*command, "--data-root", str(api.path.parent / "lib"), *more], capture_output=True, text=True
-    )
-    assert time.monotonic() - began < LIMIT_S
-    assert not done.stderr
-    found: dict[str, list[str]] = {}
-    for each in json.loads(done.stdout):
-        if each["Level"] != "ok":
-            assert each["Cure"], each
-            found.setdefault(each["About"], []).append(f"{each['Level']}: {each['What']}")
-    return done.returncode, found
 
 
 def found_a_swarm(api: Api) -> None:

@@ -6,10 +6,8 @@ container should reach.
 
 from __future__ import annotations
 
-import io
 import lzma
 import subprocess
-import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +17,7 @@ from base.privileges import Capability
 from daemon.main import USED as USED_BY_DAEMON
 from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.support.guards import tar
 
 pytestmark = pytest.mark.root
 MARKER = "a marker of the host"
@@ -31,22 +30,6 @@ def outside(tmp_path: Path) -> Path:
     place.mkdir()
     (place / "marker").write_text(MARKER)
     return place
-
-
-def tar(*members: tuple[str, str | bytes]) -> bytes:
-    """An archive of files (bytes) and links (text)."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for name, content in members:
-            member = tarfile.TarInfo(name)
-            member.mode = 0o755
-            if isinstance(content, str):
-                member.type, member.linkname = tarfile.SYMTYPE, content
-                archive.addfile(member)
-            else:
-                member.size = len(content)
-                archive.addfile(member, io.BytesIO(content))
-    return buffer.getvalue()
 
 
 def put(api: Api, container: str, data: bytes, path: str = "/") -> None:

@@ -15,7 +15,7 @@ from pyroute2 import IPRoute
 
 from api.types.network import NetworkCreate
 from tests.integration.networking import alone, controller, request
-from tests.integration.test_networks import Upstream, addresses, resolve
+from tests.support.network_controller import Upstream, addresses, resolve
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.syscalls import netns
 

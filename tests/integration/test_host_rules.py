@@ -17,9 +17,10 @@ from api.types.endpoint import PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from lab.paths import TOOLS, tool_environment
 from tests.integration.networking import alone, ask, controller, echo, request, wire
+from tests.support.host_rules import listed
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.firewall.foreignrules import OWN
-from worker.engine.networks.kernel.nft import Context, apply_here
+from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import OPTION_ICC, OPTION_MASQUERADE, OPTION_SOURCE
 from worker.engine.syscalls import netns
 
@@ -54,14 +55,6 @@ def _namespaces(tmp_path: Path) -> Iterator[None]:
     yield
     for path in (*(tmp_path / "run/netns").glob("*"), *tmp_path.glob("outside")):
         netns.remove(path)
-
-
-def listed() -> str:
-    context = Context()
-    try:
-        return context.run("list ruleset")
-    finally:
-        context.free()
 
 
 async def right_again(networks: NetworkController, before: str) -> None:

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.integration.shoald import Api
-from tests.unit.files.test_extract import HOSTILE
+from tests.support.extract import HOSTILE
 from tests.unit.images.archives import digest_of, files
 
 ROOTS = {"diff", "upper", "merged", "files", "work", "_data"}

@@ -20,8 +20,8 @@ from api.server.routers import build as build_routes
 from api.server.routers import image as image_routes
 from api.server.routers import registry as registry_routes
 from api.types.auth import AuthConfig
-from tests.integration.test_images_api import Client, client, host, pull, registry
-from tests.integration.test_search import Site
+from tests.support.image_server import Client, client, host, pull, registry
+from tests.support.registry_search import Site
 from tests.unit.images.archives import two_layers
 from tests.unit.registry.server import RegistryServer
 from worker.engine.registry.config import RegistryConfig

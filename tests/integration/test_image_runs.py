@@ -9,8 +9,8 @@ import pytest
 
 from lab.image import build as busybox
 from tests.integration.shoald import Api, running
+from tests.support.image_archives import docker_archive
 from tests.unit.images.archives import TestImage, files, member, tar
-from tests.unit.images.test_archives import docker_archive
 from worker.engine.syscalls.mounts import OLD_WAY
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="containers need root")]

@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.cli import Cli
 from tests.integration.shoald import NEWEST, Api
-from tests.integration.test_images_today import built
+from tests.support.image_api import built
 from worker.engine.images.platforms import HOST
 
 pytestmark = pytest.mark.root

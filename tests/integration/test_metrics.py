@@ -2,33 +2,17 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import time
-from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.shoald import Api, running
-from tests.integration.test_dockerfile_language import context
+from tests.integration.shoald import Api
+from tests.support.dockerfile_language import context
+from tests.support.metrics import api, metrics
+
+__all__ = ["api"]  # fixtures
 
 pytestmark = pytest.mark.root
-PORT = 9323
-READ = f"import urllib.request as u; print(u.urlopen('http://127.0.0.1:{PORT}/metrics').read().decode())"
-
-
-@pytest.fixture(scope="module")
-def api() -> Iterator[Api]:
-    with running("--metrics-addr", f"127.0.0.1:{PORT}", "--metrics-containers") as found:
-        yield found
-
-
-def metrics(api: Api) -> dict[str, float]:
-    """By name and labels, as the text has them."""
-    enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", READ]
-    text = subprocess.run(enter, capture_output=True, text=True, check=True, env={"no_proxy": "*"}).stdout
-    lines = (line.rpartition(" ") for line in text.splitlines() if line and not line.startswith("#"))
-    return {name: float(value) for name, _, value in lines}
 
 
 def test_containers_and_what_they_use_are_counted(api: Api) -> None:

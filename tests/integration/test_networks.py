@@ -35,6 +35,7 @@ from tests.integration.networking import (
     request,
     sole_address,
 )
+from tests.support.network_controller import Upstream, addresses, resolve
 from worker.engine.database.records import Put, Records
 from worker.engine.interfaces import Sandbox
 from worker.engine.networks.config import NetworkConfig
@@ -473,19 +474,6 @@ def test_the_default_bridge_avoids_the_hosts_networks(tmp_path: Path) -> None:
     alone(body)
 
 
-async def resolve(sandbox: Sandbox, name: str, kind: str = "A", *, tcp: bool = False) -> dns.message.Message:
-    """Ask 127.0.0.11:53 from inside the sandbox."""
-    assert sandbox.netns is not None
-    question = dns.message.make_query(name, kind)
-    send = dns.query.tcp if tcp else dns.query.udp
-    return await asyncio.to_thread(netns.call, sandbox.netns, lambda: send(question, "127.0.0.11", timeout=3))
-
-
-async def addresses(sandbox: Sandbox, name: str, *, tcp: bool = False) -> set[str]:
-    response = await resolve(sandbox, name, tcp=tcp)
-    return {item.to_text() for rrset in response.answer for item in rrset}
-
-
 def test_names_resolve_on_user_networks_also_after_a_restart(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
@@ -517,22 +505,6 @@ def test_names_resolve_on_user_networks_also_after_a_restart(tmp_path: Path) -> 
         assert len(links()) == 3
 
     alone(body)
-
-
-class Upstream(asyncio.DatagramProtocol):
-    """A name server of the test: knows one name."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport
-
-    def datagram_received(self, data: bytes, addr: object) -> None:
-        question = dns.message.from_wire(data)
-        response = dns.message.make_response(question)
-        if question.question[0].name.to_text() == "example.test.":
-            response.answer.append(dns.rrset.from_text("example.test.", 5, "IN", "A", "192.0.2.7"))
-        else:
-            response.set_rcode(dns.rcode.NXDOMAIN)
-        self.transport.sendto(response.to_wire(), addr)  # type: ignore[attr-defined]
 
 
 def test_other_names_go_upstream_but_not_from_internal_networks(tmp_path: Path) -> None:

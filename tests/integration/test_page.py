@@ -21,8 +21,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from lab.paths import tool
 from tests.browser import Browser, Tab, compute, shown
 from tests.integration.shoald import Api, running
-from tests.integration.test_doctor import doctor
-from tests.unit.registry.test_certificates import Authority
+from tests.support.doctor import doctor
+from tests.support.web_ui import VISIT, key_link
+from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
 PORT = 9400
@@ -366,24 +367,6 @@ def test_with_tlsverify_the_page_is_for_those_with_a_certificate(tmp_path: Path)
         refused = subprocess.run([*enter, *ask], capture_output=True, text=True)
         assert (refused.returncode != 0, refused.stdout) == (True, "")
         assert "certificate required" in refused.stderr
-
-
-VISIT = """
-import json, sys, urllib.request as u
-address, _, key = sys.argv[1].partition("#key=")
-opener = u.build_opener(u.ProxyHandler({}), u.HTTPCookieProcessor())
-def ask(path, data=None):
-    head = {"X-Shoal-Page": "1", "Content-Type": "application/json"}
-    return opener.open(u.Request(address + path, data, head), timeout=10).read()
-ask("session", json.dumps({"Key": key}).encode())
-print(ask("api/info").decode())
-"""
-
-
-def key_link(api: Api) -> str:
-    """To the page that the daemon itself serves."""
-    command = [sys.executable, "-m", "daemon.main", "open", "--key", "-H", f"unix://{api.path}"]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
 
 def test_the_daemon_serves_it_too(page_api: Api) -> None:

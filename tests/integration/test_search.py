@@ -17,6 +17,7 @@ from api.server.app import App
 from api.server.routers import image as image_routes
 from api.server.routers import registry as registry_routes
 from api.wire import versions
+from tests.support.registry_search import Site
 from tests.unit.images.conftest import Host
 from worker.engine.builder.importing import Importer
 from worker.engine.images.service import ImageService
@@ -38,24 +39,6 @@ async def index() -> AsyncIterator[str]:
 
     async with Site({"/v1/search": search}) as host:
         yield host
-
-
-class Site:
-    """A web site for the length of a block; gives its host and port."""
-
-    def __init__(self, pages: dict[str, Any]) -> None:
-        self._app = web.Application()
-        for path, handler in pages.items():
-            self._app.router.add_get(path, handler)
-
-    async def __aenter__(self) -> str:
-        self._runner = web.AppRunner(self._app)
-        await self._runner.setup()
-        await web.TCPSite(self._runner, "127.0.0.1", 0).start()
-        return f"127.0.0.1:{self._runner.addresses[0][1]}"
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._runner.cleanup()
 
 
 class Client:

@@ -12,26 +12,12 @@ import aiohttp
 import pytest
 
 from tests.integration.shoald import Api, unframed
+from tests.support.streams import ready, till
 
 pytestmark = pytest.mark.root
 
 ECHO = ("sh", "-c", "echo ready; echo problem >&2; while read line; do echo got $line; done; echo end")
 UPGRADE = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
-
-
-def till(seconds: float = 20.0) -> Any:
-    """Yields until the time is over, then fails the test."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        yield
-        time.sleep(0.03)
-    raise AssertionError("it did not come to be in time")
-
-
-def ready(api: Api, name: str, text: bytes = b"ready") -> None:
-    for _ in till():
-        if text in api("GET", f"/containers/{name}/logs", stdout=1, stderr=1).body:
-            return
 
 
 @pytest.mark.promise(

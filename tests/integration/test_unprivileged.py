@@ -17,8 +17,8 @@ import pytest
 
 from lab.paths import tool
 from tests.integration.shoald import Api, running
-from tests.integration.test_metrics import metrics
-from tests.integration.test_page import VISIT, key_link
+from tests.support.metrics import metrics
+from tests.support.web_ui import VISIT, key_link
 
 pytestmark = pytest.mark.root
 PAGE, METRICS = 9400, 9323

@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.volume import VolumeCreate
-from tests.unit.volumes.test_volumes import Heard
+from tests.support.volume_store import Heard
 from worker.engine.database.records import Records
 from worker.engine.syscalls.mounts import limits_of
 from worker.engine.volumes.store import VolumeStore

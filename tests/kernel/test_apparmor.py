@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.shoald import Api, running
-from tests.integration.test_guards import tar
+from tests.support.guards import tar
 from worker.engine.runtime import apparmor
 
 pytestmark = pytest.mark.skipif(not apparmor.enabled(), reason="for kernels with AppArmor: script/vm")

@@ -22,7 +22,7 @@ from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.network_load import Load
 from tests.e2e.networks import addresses, check
-from tests.e2e.test_swarm import wait_running
+from tests.support.swarm_cli import wait_running
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.networks.overlay.esp import probe
 from worker.engine.networks.overlay.vxlan import PORT, mac

@@ -11,7 +11,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from base import pem, tlsclient
-from tests.unit.registry.test_certificates import Authority
+from tests.unit.authority import Authority
 
 
 @pytest.fixture(scope="module")

@@ -9,8 +9,8 @@ import pytest
 
 from api.errors import Conflict, Internal
 from base.supervise import alongside
+from tests.support.container_http import client
 from tests.unit.containers.conftest import Bench
-from tests.unit.containers.test_container_http import client
 
 __all__ = ["client"]
 

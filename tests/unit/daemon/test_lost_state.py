@@ -77,7 +77,9 @@ KILLED = """
 import asyncio, os, signal, sys
 from pathlib import Path
 from daemon.swarm import node, state
-from tests.unit.daemon.test_lost_state import Node, free_addr, SwarmInit
+from tests.unit.daemon.nodes import Node
+from tests.unit.manager.swarm import free_addr
+from api.types.cluster import SwarmInit
 
 def end(*_):
     os.kill(os.getpid(), signal.SIGKILL)

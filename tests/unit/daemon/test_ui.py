@@ -25,7 +25,7 @@ from daemon.ui.allowed import is_allowed
 from daemon.ui.backend import UiBackend
 from daemon.ui.server import HEADER, UiServer, read_files
 from daemon.ui.sessions import IDLE_S, KEY_S, Sessions
-from tests.unit.registry.test_certificates import Authority
+from tests.unit.authority import Authority
 
 
 class Clock:

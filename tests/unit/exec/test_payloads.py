@@ -12,8 +12,8 @@ from api.errors import InvalidArgument, NotFound, Unavailable
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.secret import Dependency, DependencySpec
 from api.types.swarm import ConfigReference, ContainerSpec, Driver, FileTarget, SecretReference, TaskSpec
+from tests.support.task_controller import TASK, Driven, running
 from tests.unit.exec.engine import Box, FakeEngine
-from tests.unit.exec.test_controller import TASK, Driven, running
 from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.exec.dependencies import DependencyStore, used
 

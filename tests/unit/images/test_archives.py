@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument, NotFound
+from tests.support.image_archives import Messages, docker_archive
 from tests.unit.images.archives import TestImage, digest_of, files, member, stream, tar, two_layers
 from tests.unit.images.conftest import Host
 from worker.engine.files import limits
@@ -25,18 +26,6 @@ pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="ow
 @pytest.fixture
 def service(host: Host) -> ImageService:
     return ImageService(host.store)
-
-
-class Messages(list[dict[str, Any]]):
-    def streams(self) -> list[str]:
-        return [message["stream"] for message in self if "stream" in message]
-
-
-def docker_archive(image: TestImage, *tags: str) -> bytes:
-    layers = [f"{number}/layer.tar" for number in range(len(image.layers))]
-    manifest = [{"Config": "config.json", "RepoTags": list(tags) or None, "Layers": layers}]
-    content = dict(zip(layers, image.layers, strict=True))
-    return files({**content, "config.json": image.config, "manifest.json": json.dumps(manifest).encode()})
 
 
 def oci_archive(image: TestImage, name: str) -> bytes:

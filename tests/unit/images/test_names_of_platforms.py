@@ -14,9 +14,9 @@ import pytest
 
 from api.errors import Conflict, NotFound
 from api.types.build import Attestation
+from tests.support.image_store import flat, put
 from tests.unit.images.archives import TestImage, files
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_store import flat, put
 from worker.engine.images import reference as references
 from worker.engine.images.model import REFERENCES, ReferenceRecord
 from worker.engine.images.platforms import HOST

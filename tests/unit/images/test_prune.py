@@ -7,9 +7,9 @@ import os
 import pytest
 
 from api.errors import Conflict
+from tests.support.image_archives import Messages, docker_archive
 from tests.unit.images.archives import files, stream, two_layers
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_archives import Messages, docker_archive
 from worker.engine.images.service import ImageService
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]

@@ -11,33 +11,16 @@ from pathlib import Path
 import pytest
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.types.image import ImageRemoved
 from base.ids import short_id
+from tests.support.image_store import flat, put
 from tests.unit.images.archives import TestImage, files, member, tar, two_layers
 from tests.unit.images.conftest import Host
-from worker.engine.images import reference
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import ImageStore
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 
 CONTAINER = "c" * 64
-
-
-async def put(
-    store: ImageStore, image: TestImage, *references: str, parent: str = "", built: bool = False, later: bool = False
-) -> str:
-    named = [reference.parse(text).tagged() for text in references]
-    async with store.ingest() as ingestion:
-        for layer in image.layers:
-            await ingestion.add_layer(await ingestion.put(layer))
-        return await ingestion.register(image.config, named, parent, built=built, later=later)
-
-
-def flat(removed: list[ImageRemoved]) -> list[str]:
-    return [
-        f"untagged {one.untagged}" if isinstance(one.untagged, str) else f"deleted {one.deleted}" for one in removed
-    ]
 
 
 class TestResolve:

@@ -20,34 +20,13 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.container import LogConfig
-from base.clock import rfc3339nano
+from tests.support.log_drivers import ABOUT, AT_NS, entry
 from tests.unit.authority import Authority
 from worker.engine.logs.drivers import connections, formats, options
 from worker.engine.logs.drivers.driver import Driver
-from worker.engine.logs.drivers.info import ContainerInfo, chosen, tag
-from worker.engine.logs.entries import LogLine
+from worker.engine.logs.drivers.info import chosen, tag
 from worker.engine.logs.jsonfile import PART_BYTES, JsonFileLog
 from worker.engine.logs.reader import LogReader
-
-ABOUT = ContainerInfo(
-    id="0123456789abcdef" * 4,
-    name="web",
-    image="busybox",
-    image_id="sha256:4003b238407484f88235ae9d09c24cb0fe675481b85dd2e3c4abed052f595784",
-    command=["sh", "-c", "true"],
-    created="2026-11-23T17:43:18.136044825Z",
-    hostname="m1",
-    pid=3,
-    tag="0123456789ab",
-    extra={"x": "1", "my.label": "a\nb"},
-    labels={"tier": "db"},
-)
-AT_NS = 1_795_455_798_695_123_456
-
-
-def entry(text: str, stream: str = "stdout") -> LogLine:
-    return LogLine(log=text, stream=stream, time=rfc3339nano(AT_NS))
-
 
 OUT, ERR, EMPTY = entry("hello world\n"), entry("err\n", "stderr"), entry("\n")
 GELF = {"gelf-address": "udp://127.0.0.1:2"}

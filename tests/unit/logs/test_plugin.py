@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.log_plugin import fields
-from tests.unit.logs.test_drivers import ABOUT, entry
+from tests.support.log_drivers import ABOUT, entry
 from worker.engine.logs.drivers.plugin import Entries, PluginDriver
 from worker.engine.logs.jsonfile import PART_BYTES
 from worker.engine.pluginclient.finder import Finder

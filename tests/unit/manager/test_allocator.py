@@ -20,7 +20,7 @@ from manager.allocator.loop import Allocator
 from manager.allocator.ports import DYNAMIC_MAX, DYNAMIC_MIN, Exhausted, allocate, is_allocated, ports_of
 from manager.store.store import Batch
 from manager.store.transitions import Component
-from tests.unit.manager.test_store import new_store
+from tests.support.manager_store import new_store
 
 
 def published(*ports: PortConfig, service_id: str = "a", endpoint: Endpoint | None = None) -> Service:

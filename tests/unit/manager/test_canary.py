@@ -9,8 +9,8 @@ from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
 from manager.labels.canary import check_canary, is_promotion
+from tests.support.orchestrator import plan, replaced
 from tests.unit.manager import make
-from tests.unit.manager.test_orchestrator import plan, replaced
 
 BEGUN = 9_000
 

@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 import pytest
 
 from api import errors
 from api.types.objects import (
-    Cluster,
     JoinTokens,
     ManagerStatus,
     Node,
     NodeState,
     NodeStatus,
-    RootCA,
     Service,
     UpdateStatus,
 )
 from api.types.swarm import (
     BindOptions,
     CAConfig,
-    ContainerSpec,
     EndpointSpec,
     ExternalCA,
     GlobalService,
@@ -41,69 +36,22 @@ from api.types.swarm import (
     ServiceSpec,
     SpreadOver,
     SwarmSpec,
-    TaskSpec,
     UpdateConfig,
 )
 from manager import operations as ops
 from manager.controlapi import validate
 from manager.controlapi.control import with_reachability
-from manager.controlapi.defaults import filled
 from manager.controlapi.lookup import find_node, find_service, list_nodes, list_services, list_tasks
-from manager.controlapi.mutations import Mutations
 from manager.spec import updatestatus
-from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from tests.support.controlapi import api, spec, task_spec
 from tests.unit.manager import make
-from tests.unit.manager.test_store import new_store
 
 replace = msgspec.structs.replace
 
 
-class FakeMembers:
-    def __init__(self) -> None:
-        self.safe = True
-        self.removed: list[int] = []
-
-    def safe_to_remove(self, raft_id: int) -> bool:
-        return self.safe
-
-    async def remove(self, raft_id: int) -> None:
-        self.removed.append(raft_id)
-
-
-def spec(name: str = "web", **container: Any) -> ServiceSpec:
-    return ServiceSpec(
-        name=name, task_template=TaskSpec(container_spec=ContainerSpec(**{"image": "busybox", **container}))
-    )
-
-
-def task_spec(**parts: Any) -> ServiceSpec:
-    return ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox"), **parts))
-
-
 GOOD_IMAGES = ("busybox", "busybox:1.2-x_Y", "library/b-b.c__d", "localhost/a", "host:5000/a/b:1", "r.example.com:5/a",
                "REGISTRY/app:1", "a@sha256:" + "0" * 64, "r.example.com/a:1@sha256:" + "0" * 64)  # fmt: skip
-
-
-async def api(*nodes: Node) -> tuple[Store, Mutations, FakeMembers]:
-    store, _ = new_store()
-    members = FakeMembers()
-
-    def change(batch: Batch) -> None:
-        batch.put(
-            Cluster(
-                id="swarm",
-                spec=filled(SwarmSpec()),
-                root_ca=RootCA(certificate_pem=b"root"),
-                join_tokens=JoinTokens(worker="w0", manager="m0"),
-            )
-        )
-        for node in nodes:
-            batch.put(node)
-
-    await store.update(Component.MANAGER, change)
-    made = iter(range(1, 100))
-    return store, Mutations(store, members, lambda root: f"{root.decode()}{next(made)}"), members
 
 
 BAD_SERVICES: list[tuple[ServiceSpec, str]] = [

@@ -13,26 +13,16 @@ import msgspec
 import pytest
 
 from api.types.objects import NetworkAttachment, Node, NodeState, Service, Task, TaskState
-from api.types.swarm import EndpointSpec, GlobalService, PortConfig, ServiceMode, UpdateConfig
-from manager.labels.definitions import REBALANCE
+from api.types.swarm import EndpointSpec, GlobalService, PortConfig, ServiceMode
 from manager.orchestrator import loop
 from manager.orchestrator.plan import ServicePlan, plan_service
 from manager.orchestrator.slots import Context, is_dirty
+from tests.support.convergence import labelled, service
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
 
 STEPS = 40
 """More proposals than any of the changes below takes."""
-
-
-def service(name: str, replicas: int, image: str = "busybox:1", order: str = "stop-first") -> Service:
-    of = make.service(replicas, task=make.template(image), update=UpdateConfig(parallelism=2, order=order))
-    return msgspec.structs.replace(of, id=name, spec=msgspec.structs.replace(of.spec, name=name))
-
-
-def labelled(of: Service, moves: str) -> Service:
-    """With a budget of moves a minute."""
-    return msgspec.structs.replace(of, spec=msgspec.structs.replace(of.spec, labels={REBALANCE: moves}))
 
 
 def images(model: Model) -> Counter[str]:

@@ -29,8 +29,8 @@ from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.statuses import merged
 from manager.store.store import Store
 from manager.store.transitions import Component
+from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from tests.unit.manager.test_store import new_store
 
 replace = msgspec.structs.replace
 S = TaskState

@@ -11,7 +11,7 @@ from api.types.swarm import Driver
 from api.wire.esp import pair_key
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
-from tests.unit.manager.test_networks import fill, network, node, task, told, wanted
+from tests.support.manager_networks import fill, network, node, task, told, wanted
 
 ENCRYPTED = Driver(name="overlay", options={"encrypted": ""})
 

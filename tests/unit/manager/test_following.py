@@ -12,7 +12,7 @@ from manager.configrollout import ConfigRollout, stem
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from tests.unit.manager.test_store import new_store
+from tests.support.manager_store import new_store
 
 
 def a_service(name: str, *configs: str) -> Service:

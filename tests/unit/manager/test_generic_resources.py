@@ -11,8 +11,8 @@ from api.types.objects import Node, Task, TaskState
 from api.types.swarm import ResourceRequirements, Resources
 from manager.controlapi.validate import service_spec
 from manager.scheduler.decide import Decision, decide
+from tests.support.controlapi import task_spec
 from tests.unit.manager import make
-from tests.unit.manager.test_controlapi import task_spec
 
 
 def offering(node_id: str, *terms: str) -> Node:

@@ -16,8 +16,8 @@ from manager.dispatcher.networks import NetworkState
 from manager.store.memory import Memory
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from tests.unit.manager.test_networks import network
-from tests.unit.manager.test_store import new_store
+from tests.support.manager_networks import network
+from tests.support.manager_store import new_store
 
 
 def peer(node_id: str) -> Peer:

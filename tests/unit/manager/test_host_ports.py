@@ -18,10 +18,10 @@ from manager.allocator.ports import allocate, is_allocated
 from manager.dispatcher.networks import entries_of
 from manager.scheduler.decide import decide
 from manager.scheduler.loop import _decided
+from tests.support.controlapi import api, spec
+from tests.support.feature_levels import at
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
-from tests.unit.manager.test_controlapi import api, spec
-from tests.unit.manager.test_levels import at
 
 
 def on_host(*ports: int) -> EndpointSpec:

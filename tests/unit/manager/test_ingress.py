@@ -25,10 +25,10 @@ from manager.controlapi.mutations import Mutations
 from manager.convergence import Convergence, node_settled
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
+from tests.support.controlapi import FakeMembers, api, spec
+from tests.support.feature_levels import at
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
-from tests.unit.manager.test_controlapi import FakeMembers, api, spec
-from tests.unit.manager.test_levels import at
 
 replace = msgspec.structs.replace
 PUBLISHED = EndpointSpec(ports=[PortConfig(target_port=80, published_port=8080)])

@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
-
 import msgspec
 import pytest
 
 from api.errors import NotSupported
-from api.types.logs import LogsMessage, LogsWanted
-from api.types.objects import ManagerStatus, Node, TaskState
+from api.types.objects import ManagerStatus, TaskState
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
-from manager import operations as ops
 from manager.controlapi.featurelevel import check_joiner
 from manager.scheduler.decide import decide
 from manager.store.transitions import Component
+from tests.support.controlapi import api
+from tests.support.feature_levels import Leader, at
 from tests.unit.manager import make
-from tests.unit.manager.test_controlapi import api
 
 LATER = TaskSpec(container_spec=ContainerSpec(image="busybox", read_only=True))
-
-
-def at(level: int, node: Node) -> Node:
-    return msgspec.structs.replace(node, description=msgspec.structs.replace(node.description, level=level))
 
 
 def test_tasks_go_to_nodes_that_know_their_fields() -> None:
@@ -31,20 +24,6 @@ def test_tasks_go_to_nodes_that_know_their_fields() -> None:
     old, new = at(0, make.node("old")), at(1, make.node("new"))
     assert decide(pending, [old, new], [])[0].node_id == "new"
     assert "older release" in decide(pending, [old], [])[0].reason
-
-
-class Leader:
-    def __init__(self) -> None:
-        self.asked: list[ops.Operation] = []
-
-    async def execute(self, operation: ops.Operation) -> str:
-        self.asked.append(operation)
-        return "id"
-
-    async def read_barrier(self) -> None: ...
-
-    def read(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
-        raise AssertionError("not in this test")
 
 
 async def test_a_spec_waits_until_all_managers_know_its_fields() -> None:

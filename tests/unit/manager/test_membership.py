@@ -17,7 +17,7 @@ from manager.cluster.membership import Membership
 from raft.errors import LeadershipLost
 from raft.node import RaftNode
 from raft.status import Member
-from tests.unit.manager.test_store import new_store, put
+from tests.support.manager_store import new_store, put
 
 
 class BusyRaft:

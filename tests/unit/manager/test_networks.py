@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import cast
 
 import msgspec
 import pytest
@@ -16,13 +16,10 @@ from api.types.objects import (
     NetworkAttachment,
     Node,
     NodeState,
-    NodeStatus,
     Service,
     SwarmNetwork,
     Task,
     TaskState,
-    TaskStatus,
-    VirtualIP,
     Wire,
 )
 from api.types.swarm import (
@@ -47,38 +44,9 @@ from manager.dispatcher.networks import NetworkState, NodeNetworks, network_diff
 from manager.labels.validate import check_labels
 from manager.spec.driveroptions import inner_mtu
 from manager.store.memory import Change
-from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from tests.unit.manager.test_store import new_store
-
-
-def network(network_id: str = "net", subnet: str = "10.1.0.0/29", **more: Any) -> SwarmNetwork:
-    pool = IPAMPool(subnet=subnet, gateway=subnet.replace(".0/", ".1/").partition("/")[0])
-    return SwarmNetwork(id=network_id, spec=NetworkSpec(name=network_id, **more), vni=300, pools=[pool])
-
-
-def node(node_id: str, addr: str, state: NodeState = NodeState.READY) -> Node:
-    return Node(id=node_id, status=NodeStatus(state=state, addr=addr))
-
-
-def task(task_id: str, address: str, node_id: str = "n1", state: TaskState = TaskState.RUNNING, **more: Any) -> Task:
-    return Task(
-        id=task_id,
-        service_id="svc",
-        service_name="web",
-        slot=1,
-        node_id=node_id,
-        status=TaskStatus(state=state),
-        networks=[NetworkAttachment(network_id="net", addresses=[f"{address}/29"])],
-        **more,
-    )
-
-
-def service(vip: str = "10.1.0.2", **labels: str) -> Service:
-    template = TaskSpec(networks=[NetworkAttachmentConfig(target="net", aliases=["w"])])
-    endpoint = Endpoint(virtual_ips=[VirtualIP(network_id="net", addr=f"{vip}/29")])
-    return Service(id="svc", spec=ServiceSpec(name="web", task_template=template, labels=labels), endpoint=endpoint)
-
+from tests.support.manager_networks import fill, network, node, service, task, told, wanted
+from tests.support.manager_store import new_store
 
 # --- allocation ---------------------------------------------------------------------------------------------------
 
@@ -157,14 +125,6 @@ def test_a_task_has_the_options_of_its_service_for_a_link() -> None:
     wish = NetworkAttachmentConfig(target="net", driver_opts={"com.docker.network.endpoint.ifname": "web"})
     (place,) = cast(list[NetworkAttachment], attach({"net": wish}, Addresses([network()], [], [], [])))
     assert place.driver_opts == wish.driver_opts
-
-
-async def fill(store: Store, *items: Any, component: Component = Component.CONTROL_API) -> None:
-    def change(batch: Batch) -> None:
-        for item in items:
-            batch.put(item)
-
-    await store.update(component, change)
 
 
 async def test_the_ingress_network_comes_out_of_the_pools_that_the_user_chose() -> None:
@@ -310,22 +270,6 @@ async def test_both_places_of_a_service_s_networks_mean_the_same() -> None:
 
 
 # --- what nodes are told ------------------------------------------------------------------------------------------
-
-
-async def told(
-    *tasks: Task, nodes: tuple[Node, ...] = (), net: SwarmNetwork | None = None
-) -> tuple[Store, NetworkState]:
-    store, _ = new_store()
-    await fill(store, net or network(), service(), *(nodes or (node("n1", "192.168.0.1"), node("n2", "192.168.0.2"))))
-    for each in tasks:  # the store lets tasks in only as new ones
-        store._memory.rows["tasks"].put(each)
-    truth = NetworkState()
-    truth.refresh(store.view(), None)
-    return store, truth
-
-
-def wanted(truth: NetworkState, store: Store, node_id: str) -> NodeNetworks:
-    return truth.wanted(store.view(), truth.needs(store.view(), node_id))
 
 
 async def test_a_node_is_told_of_the_networks_of_its_tasks_alone() -> None:

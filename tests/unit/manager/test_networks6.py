@@ -18,11 +18,11 @@ from manager.attachments import Attachments
 from manager.controlapi import networks as control
 from manager.controlapi.featurelevel import check_joiner
 from manager.scheduler.decide import decide
+from tests.support.controlapi import api
+from tests.support.feature_levels import Leader, at
+from tests.support.manager_networks import fill, network, task, told, wanted
+from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from tests.unit.manager.test_controlapi import api
-from tests.unit.manager.test_levels import Leader, at
-from tests.unit.manager.test_networks import fill, network, task, told, wanted
-from tests.unit.manager.test_store import new_store
 
 SIX = IPAMPool(subnet="fd00:77::/64")
 

@@ -11,29 +11,10 @@ from api.types.objects import Meta, Node, NodeState, Service, Task, TaskState, T
 from api.types.swarm import GlobalService, RestartPolicy, ServiceMode, UpdateConfig
 from base.clock import NS
 from manager.dispatcher.statuses import merged
-from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
+from manager.orchestrator.plan import plan_removal
 from manager.orchestrator.reaper import reap
+from tests.support.orchestrator import S, plan, replaced, summary
 from tests.unit.manager import make
-
-S = TaskState
-NODES = (make.node("n1"), make.node("n2"))
-
-
-def plan(service: Service, tasks: list[Task], *nodes: Node, now: float = 10_000) -> ServicePlan:
-    return plan_service(make.context(service, *(nodes or NODES), now=now), tasks)
-
-
-def summary(found: ServicePlan) -> list[list[tuple[str, int, str]]]:
-    """[(what, slot, desired)] a group."""
-    return [
-        [("new" if put.id.startswith("new") else put.id, put.slot, put.desired_state.label) for put in group]
-        for group in found.groups
-    ]
-
-
-def replaced(found: ServicePlan) -> list[int]:
-    return [group[1].slot for group in found.groups if len(group) == 2]
-
 
 # --- replicas ----------------------------------------------------------------------------------------------------
 

@@ -33,10 +33,10 @@ from manager.dispatcher.secrets import difference, needed
 from manager.store.memory import Memory, Snapshot
 from manager.store.store import Store
 from manager.store.tables import SECRETS, TABLES
+from tests.support.controlapi import api
+from tests.support.feature_levels import Leader, at
+from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from tests.unit.manager.test_controlapi import api
-from tests.unit.manager.test_levels import Leader, at
-from tests.unit.manager.test_store import new_store
 from worker.agent.session import joined
 
 DATA = b"SHOAL-SECRET-hunter2"

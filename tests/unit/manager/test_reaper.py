@@ -14,8 +14,8 @@ from base.clock import NS
 from manager.orchestrator.reaper import LINGER_S, Reaper, reap
 from manager.orchestrator.slots import Slot, make_task
 from manager.store.transitions import Component
+from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from tests.unit.manager.test_store import new_store
 
 
 async def test_a_task_that_ended_can_be_seen_for_a_moment() -> None:

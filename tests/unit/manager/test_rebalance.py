@@ -15,9 +15,9 @@ from manager.controlapi.validate import service_spec, swarm_spec
 from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
 from manager.orchestrator.rebalancer import preview
+from tests.support.convergence import labelled, service
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
-from tests.unit.manager.test_convergence import labelled, service
 
 
 def spread(model: Model, name: str = "web") -> list[int]:

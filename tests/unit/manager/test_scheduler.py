@@ -14,8 +14,8 @@ from api.types.swarm import Driver, Placement, PlacementPreference, Platform, Sp
 from base.clock import NS
 from manager.scheduler.decide import Decision, decide
 from manager.spec import constraints
+from tests.support.feature_levels import at
 from tests.unit.manager import make
-from tests.unit.manager.test_levels import at
 
 
 def pending(count: int, **arguments: object) -> list[Task]:

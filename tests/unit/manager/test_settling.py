@@ -18,9 +18,9 @@ from manager.controlapi.mutations import Mutations
 from manager.convergence import Convergence, service_settled
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from tests.support.controlapi import FakeMembers
+from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from tests.unit.manager.test_controlapi import FakeMembers
-from tests.unit.manager.test_store import new_store
 
 
 def handlers(store: Store) -> ops.Handlers:

@@ -10,30 +10,16 @@ from api.types.objects import Node, Service, Task, TaskState, TaskStatus
 from api.types.swarm import NodeSpec, ServiceSpec
 from manager.store.memory import Memory, Rejection, decided
 from manager.store.proposer import MemoryProposer
-from manager.store.store import Batch, Store
+from manager.store.store import Store
 from manager.store.transitions import TRANSITIONS, Component
+from tests.support.manager_store import new_store, put
 from tests.unit.manager.make import Clock
 
 replace = msgspec.structs.replace
 
 
-def new_store() -> tuple[Store, MemoryProposer]:
-    store, proposer = Store(Clock()), MemoryProposer()
-    proposer.apply = store.apply
-    store.bind(proposer)
-    return store, proposer
-
-
 def a_service(service_id: str, name: str) -> Service:
     return Service(id=service_id, spec=ServiceSpec(name=name))
-
-
-async def put(store: Store, *items: Service | Node | Task, by: Component = Component.CONTROL_API) -> None:
-    def change(batch: Batch) -> None:
-        for item in items:
-            batch.put(item)
-
-    await store.update(by, change)
 
 
 async def test_version_is_the_index_of_the_last_change() -> None:

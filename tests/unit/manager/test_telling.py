@@ -34,7 +34,7 @@ from manager.store.memory import Change
 from manager.store.store import Batch
 from manager.store.transitions import Component
 from raft.status import LeadershipChange
-from tests.unit.manager.test_store import new_store
+from tests.support.manager_store import new_store
 
 
 def node(availability: Any = "", state: NodeState = NodeState.READY) -> Node:

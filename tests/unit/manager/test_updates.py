@@ -10,8 +10,8 @@ from api.types.swarm import EndpointSpec, PortConfig, RestartPolicy, UpdateConfi
 from base.clock import NS
 from manager.orchestrator.slots import end
 from manager.spec import updatestatus
+from tests.support.orchestrator import S, plan, replaced, summary
 from tests.unit.manager import make
-from tests.unit.manager.test_orchestrator import S, plan, replaced, summary
 
 
 def updated(replicas: int, config: UpdateConfig | None, **more: object) -> tuple[Service, list[Task]]:

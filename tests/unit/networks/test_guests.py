@@ -13,7 +13,7 @@ from api.types.dataplane import OverlayChange, OverlayService, OverlayTask
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
-from tests.unit.networks.test_overlay import HERE, overlay, service, task
+from tests.support.overlay_state import HERE, overlay, service, task
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay.attachments import Attachments

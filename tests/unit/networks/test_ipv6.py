@@ -17,7 +17,7 @@ from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.wire.ipam import AddressPools, choose_local, make_subnet6
 from base.ids import hex_id
 from tests.ports import free_port
-from tests.unit.networks.test_dns import answer
+from tests.support.dns import answer
 from worker.engine.networks import addresses
 from worker.engine.networks.dns.responses import Reply
 from worker.engine.networks.dns.table import NameTable

@@ -13,8 +13,8 @@ from aiohttp import web
 
 from api.errors import InvalidArgument, NotFound
 from base.clock import SystemClock
+from tests.support.plugin_config import LEAST
 from tests.unit.images.archives import digest_of, files, member, tar
-from tests.unit.plugins.test_config import LEAST
 from tests.unit.registry.server import RegistryServer
 from worker.engine.database.records import Records
 from worker.engine.images import reference as references

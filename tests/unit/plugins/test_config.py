@@ -9,30 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotSupported
+from tests.support.plugin_config import IN_THE_WILD, LEAST, read
 from worker.engine.plugins import settings
-from worker.engine.plugins.config import PluginConfig, check_supported, parse
+from worker.engine.plugins.config import check_supported, parse
 from worker.engine.plugins.model import Overrides
 from worker.engine.plugins.privileges import check_granted, privileges
 
-LEAST = {"entrypoint": ["/run"], "interface": {"types": ["docker.volumedriver/1.0"], "socket": "p.sock"}}
-IN_THE_WILD = {
-    "description": "sshFS plugin for Docker",
-    "documentation": "https://docs.docker.com/engine/extend/plugins/",
-    "entrypoint": ["/docker-volume-sshfs"],
-    "env": [{"name": "DEBUG", "settable": ["value"], "value": "0"}, {"name": "EMPTY", "value": None}],
-    "interface": {"socket": "sshfs.sock", "types": ["docker.volumedriver/1.0"]},
-    "linux": {"capabilities": ["CAP_SYS_ADMIN"], "devices": [{"name": "fuse", "path": "/dev/fuse"}]},
-    "mounts": [
-        {"destination": "/mnt/state", "options": ["rbind"], "name": "state", "source": "/var/lib/docker/plugins/",
-         "settable": ["source"], "type": "bind"},
-        {"destination": "/root/.ssh", "options": ["rbind"], "name": "sshkey", "source": "", "settable": ["source"],
-         "type": "bind"},
-    ],
-    "network": {"type": "host"},
-    "propagatedmount": "/mnt/volumes",
-    "args": {"name": "args", "settable": ["value"], "value": None},
-    "somethingnew": {"of": "later"},
-}  # fmt: skip
 FIRST_FORMAT = {
     "ManifestVersion": "v0",
     "Entrypoint": ["plugin-no-remove", "/data"],
@@ -41,10 +23,6 @@ FIRST_FORMAT = {
     "Devices": [{"Name": "device", "Path": "/dev/cpu_dma_latency", "Settable": ["path"]}],
     "Workdir": "/w",
 }
-
-
-def read(document: dict[str, Any], **changes: Any) -> PluginConfig:
-    return parse(json.dumps(document | changes).encode())
 
 
 def test_keys_in_any_case() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
-from tests.unit.plugins.test_config import IN_THE_WILD, LEAST, read
+from tests.support.plugin_config import IN_THE_WILD, LEAST, read
 from worker.engine.plugins.instance import DELAY_MAX_S, FIRST_DELAY_S, delay_s
 from worker.engine.plugins.model import Overrides, PluginRecord
 from worker.engine.plugins.plan import PluginPaths, build

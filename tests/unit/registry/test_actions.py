@@ -11,9 +11,9 @@ from aiohttp.test_utils import TestServer
 
 from api.errors import InvalidArgument, NotSupported, Upstream
 from tests.actions_service import READ, WRITE, ActionsService, token
+from tests.support.image_store import put
+from tests.support.remotecache import STEPS, silent
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_store import put
-from tests.unit.registry.test_caching import STEPS, silent
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache import ghaclient
 from worker.engine.remotecache.chains import Key, Link

@@ -12,9 +12,9 @@ import pytest
 from aiohttp import web
 
 from api.types.build import Attestation
+from tests.support.image_archives import docker_archive
 from tests.unit.images.archives import TestImage, digest_of, files, stream
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_archives import docker_archive
 from tests.unit.registry.server import RegistryServer
 from worker.engine.files import limits
 from worker.engine.images import reference as references

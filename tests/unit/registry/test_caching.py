@@ -6,14 +6,13 @@ import base64
 import json
 import os
 from contextlib import AsyncExitStack
-from typing import Any
 
 import pytest
 
 from api.errors import InvalidArgument, NotFound
-from tests.unit.images.archives import TestImage, files
+from tests.support.image_store import put
+from tests.support.remotecache import STEPS, silent
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_store import put
 from tests.unit.registry.server import RegistryServer
 from worker.engine.files import limits
 from worker.engine.images.manifest import Manifest
@@ -35,13 +34,6 @@ from worker.engine.remotecache.manifest import (
 )
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
-
-BASE, TOP, OTHER = (files({name: name.encode()}) for name in ("base", "top", "other"))
-STEPS = [TestImage([BASE, TOP]), TestImage([BASE, OTHER]), TestImage([])]
-
-
-def silent(_message: dict[str, Any]) -> None:
-    return
 
 
 async def test_there_and_back(

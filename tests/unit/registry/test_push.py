@@ -10,9 +10,9 @@ from aiohttp import web
 
 from api.errors import NotFound, Upstream
 from api.types.auth import AuthConfig
+from tests.support.image_archives import docker_archive
 from tests.unit.images.archives import TestImage, digest_of, files, stream, two_layers
 from tests.unit.images.conftest import Host
-from tests.unit.images.test_archives import docker_archive
 from tests.unit.registry.server import RegistryServer
 from worker.engine.images.service import ImageService
 from worker.engine.registry.config import RegistryConfig

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.runtime.test_seccomp import answer
+from tests.support.seccomp import answer
 from worker.engine.runtime import capabilities
 
 FAMILIES = {*range(12), *range(13, 19), 21, 22, 24, *range(26, 34), 35, 36, 39, *range(41, 46)}

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.volume import VolumeCreate
-from tests.unit.volumes.test_volumes import Heard
+from tests.support.volume_store import Heard
 from worker.engine.database.records import Records
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.volumes.model import TABLE, VolumeRecord

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import msgspec
@@ -11,6 +11,7 @@ import pytest
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.volume import VolumeCreate, VolumeUsage
+from tests.support.volume_store import Heard
 from worker.engine.database.records import Put, Records
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.volumes.local import LocalDirectories
@@ -18,16 +19,6 @@ from worker.engine.volumes.model import TABLE, VolumeRecord
 from worker.engine.volumes.options import MountPlan, check_options, mount_plan, with_address, without_password
 from worker.engine.volumes.pruning import VolumePruning
 from worker.engine.volumes.store import VolumeStore
-
-
-class Heard:
-    """Keeps what was published."""
-
-    def __init__(self) -> None:
-        self.all: list[tuple[str, str, str, dict[str, str]]] = []
-
-    def publish(self, kind: str, action: str, actor_id: str, attributes: Mapping[str, str]) -> None:
-        self.all.append((kind, action, actor_id, dict(attributes)))
 
 
 @pytest.fixture

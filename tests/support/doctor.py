@@ -1,0 +1,43 @@
+"""Shared by the tests of doctor."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.shoald import Api, running
+
+LIMIT_S = 15.0
+"""Some 10 s, and a Python that starts on a busy machine."""
+
+
+@pytest.fixture
+def api() -> Iterator[Api]:
+    with running() as found:
+        yield found
+
+
+def inside(api: Api) -> list[str]:
+    return ["nsenter", "-t", str(api.pid), "-n", "-m", "-p"]
+
+
+def doctor(api: Api, *more: str) -> tuple[int, dict[str, list[str]]]:
+    """Its status, and what it says besides `ok`, by its subject."""
+    began = time.monotonic()
+    command = [*inside(api), sys.executable, "-m", "daemon.main", "doctor", "--json", "-H", f"unix://{api.path}"]
+    done = subprocess.run(
+        [*command, "--data-root", str(api.path.parent / "lib"), *more], capture_output=True, text=True
+    )
+    assert time.monotonic() - began < LIMIT_S
+    assert not done.stderr
+    found: dict[str, list[str]] = {}
+    for each in json.loads(done.stdout):
+        if each["Level"] != "ok":
+            assert each["Cure"], each
+            found.setdefault(each["About"], []).append(f"{each['Level']}: {each['What']}")
+    return done.returncode, found

@@ -1,0 +1,17 @@
+"""Shared by the tests of public stacks."""
+
+from __future__ import annotations
+
+from tests.e2e.client import Today
+
+
+def complete(row: dict[str, str]) -> bool:
+    """`2/2`, `2/2 (max 1 per node)`, or of a job `0/1 (3/3 completed)`."""
+    now, _, more = row["Replicas"].partition(" (")
+    done, wanted = (more.partition(" ")[0] if "completed" in more else now).split("/")
+    return done == wanted != "0"
+
+
+def settled(client: Today, name: str) -> bool:
+    rows = client.rows("stack", "services", name)
+    return bool(rows) and all(map(complete, rows))
