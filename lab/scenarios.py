@@ -9,16 +9,16 @@ import sys
 from lab.paths import ROOT, LabError
 
 FILES = (
-    "test_far_apart.py",
-    "test_managers.py",
-    "test_manager_faults.py",
-    "test_service_faults.py",
-    "test_service_images.py",
-    "test_network.py",
-    "test_network_faults.py",
-    "test_network_traffic.py",
-    "test_proxy_protocol.py",
-    "test_random_users.py",
+    "cluster/test_far_apart.py",
+    "cluster/test_managers.py",
+    "cluster/test_manager_faults.py",
+    "orchestration/test_service_faults.py",
+    "orchestration/test_service_images.py",
+    "networking/test_network.py",
+    "networking/test_network_faults.py",
+    "networking/test_network_traffic.py",
+    "networking/test_proxy_protocol.py",
+    "orchestration/test_random_users.py",
 )
 """Test files below tests/e2e that contain scenarios."""
 

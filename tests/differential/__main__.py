@@ -1,4 +1,4 @@
-"""`python -m tests.differential [--today | --newest] [-v] DOCKERD_SOCKET SHOALD_SOCKET [words]`: play the scenarios
+"""`python -m tests.differential [--v1.44 | --v1.51] [-v] DOCKERD_SOCKET SHOALD_SOCKET [words]`: play the scenarios
 whose id has one of the words on two engines that run already (labs, say) and print what differs. For writing scenarios
 and fixing the engine."""
 
@@ -10,13 +10,13 @@ import time
 from pathlib import Path
 
 from tests.differential import compare, scenario
-from tests.differential.arena import FIRST, NEWEST, TODAY
+from tests.differential.engines import FIRST, NEWEST, TODAY
 from tests.differential.run import play_all
 
 
 def main(argv: list[str]) -> int:
     """Exit status 1 if anything differs that is not known."""
-    verbose, age = "-v" in argv, NEWEST if "--newest" in argv else TODAY if "--today" in argv else FIRST
+    verbose, age = "-v" in argv, NEWEST if "--v1.51" in argv else TODAY if "--v1.44" in argv else FIRST
     sockets, words = (plain := [each for each in argv if not each.startswith("-")])[:2], plain[2:]
     chosen = [each for each in scenario.load(age.scenarios) if not words or any(word in each.id for word in words)]
     common = scenario.everywhere(age.scenarios)

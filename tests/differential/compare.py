@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from tests.differential import normal
+from tests.differential import normalize
 from tests.differential.scenario import Kind, Known, Step
 
 ABSENT = "(absent)"
-Path = tuple[tuple[str, normal.Json, normal.Json], ...]
+Path = tuple[tuple[str, normalize.Json, normalize.Json], ...]
 
 
 @dataclass(frozen=True)
@@ -81,14 +81,16 @@ def differences(number: int, ours: Outcome, theirs: Outcome) -> list[Difference]
 
 
 def _stream(place: str, ours: str, theirs: str) -> list[Difference]:
-    left, right = normal.parse(ours), normal.parse(theirs)
+    left, right = normalize.parse(ours), normalize.parse(theirs)
     if left is not None and right is not None:
-        return list(_values(place.replace("out", "json"), normal.value(left), normal.value(right)))
-    plain, expected = normal.text(ours), normal.text(theirs)
+        return list(_values(place.replace("out", "json"), normalize.value(left), normalize.value(right)))
+    plain, expected = normalize.text(ours), normalize.text(theirs)
     return [] if plain == expected else [Difference(place, plain, expected)]
 
 
-def _values(place: str, ours: normal.Json, theirs: normal.Json, name: str = "", outer: Path = ()) -> list[Difference]:
+def _values(
+    place: str, ours: normalize.Json, theirs: normalize.Json, name: str = "", outer: Path = ()
+) -> list[Difference]:
     path = (*outer, (name, ours, theirs))
     if isinstance(ours, dict) and isinstance(theirs, dict):
         found = []
@@ -107,7 +109,7 @@ def _values(place: str, ours: normal.Json, theirs: normal.Json, name: str = "", 
     return [Difference(place, repr(ours), repr(theirs), outer)]
 
 
-def _shown(values: dict[str, normal.Json], key: str) -> str:
+def _shown(values: dict[str, normalize.Json], key: str) -> str:
     return repr(values[key]) if key in values else ABSENT
 
 

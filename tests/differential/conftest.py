@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.differential import scenario
-from tests.differential.arena import TODAY, Age
-from tests.differential.judging import judging
+from tests.differential.engines import TODAY, Age
+from tests.differential.oracle import judging
 from tests.differential.scenario import Scenario
 
 RUN = os.environ.get("SHOAL_TEST_RUN", f"t{os.getpid()}")
@@ -22,7 +22,7 @@ LONG = bool(os.environ.get("SHOAL_LONG"))
 REWRITE = bool(os.environ.get("SHOAL_REWRITE"))
 """Have dockerd 26 play everything, and record what it says."""
 
-Judge = Callable[[Scenario], None]
+Oracle = Callable[[Scenario], None]
 
 
 def each_of(age: Age) -> list[Any]:
@@ -69,7 +69,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 
 
 @pytest.fixture(scope="module")
-def judge(request: pytest.FixtureRequest) -> Iterator[Judge]:
+def judge(request: pytest.FixtureRequest) -> Iterator[Oracle]:
     """Fails a test where the engines differ in its scenario. A module's `AGE` says which engines; they play all of the
     module's scenarios that were collected."""
     age: Age = request.module.AGE

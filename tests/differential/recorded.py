@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from tests.differential import normal
+from tests.differential import normalize
 from tests.differential.compare import Outcome
 from tests.differential.run import PRELUDE
 from tests.differential.scenario import Scenario
@@ -65,6 +65,6 @@ def _commands(scenario: Scenario) -> str:
 
 def _kept(output: str, tag: str) -> str:
     """Without what is of one run only, so that a new record shows what has changed."""
-    found = normal.parse(output)
-    text = normal.text(output) if found is None else json.dumps(normal.value(found), ensure_ascii=False)
+    found = normalize.parse(output)
+    text = normalize.text(output) if found is None else json.dumps(normalize.value(found), ensure_ascii=False)
     return text.replace(tag, _TAG)

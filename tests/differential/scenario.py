@@ -13,9 +13,9 @@ from pathlib import Path
 
 DIRECTORY = Path(__file__).parent / "scenarios"
 """What an engine of API 1.24 is asked."""
-TODAY = DIRECTORY / "today"
+V1_44 = DIRECTORY / "v1_44"
 """What one of API 1.44 is asked."""
-NEWEST = DIRECTORY / "newest"
+V1_51 = DIRECTORY / "v1_51"
 """What one of API 1.51 is asked, of what has come since."""
 EVERYWHERE = "everywhere.txt"
 
@@ -35,7 +35,7 @@ class Step:
 class Kind(enum.Enum):
     """What is known of a difference, by the mark of its line."""
 
-    MEANT = "~"
+    KNOWN_DIFFERENCES = "~"
     """Meant; that it no longer shows is reported, so that the list stays true."""
     CHANCE = "~?"
     """Meant, and shows in some runs only."""
@@ -49,7 +49,7 @@ class Known:
 
     place: str
     reason: str
-    kind: Kind = Kind.MEANT
+    kind: Kind = Kind.KNOWN_DIFFERENCES
 
     def covers(self, place: str) -> bool:
         """Whether this place is it: `*` is anything within one word or key, `**` anything at all."""
@@ -94,7 +94,7 @@ class _Draft:
 
 def load(directory: Path = DIRECTORY) -> list[Scenario]:
     """A directory's scenarios, in the order of the files' names. BadScenario for a bad file or a name used twice."""
-    letter = {DIRECTORY: "x", TODAY: "y"}.get(directory, "z")
+    letter = {DIRECTORY: "x", V1_44: "y"}.get(directory, "z")
     found: list[Scenario] = []
     for path in sorted(directory.glob("*.txt")):
         if path.name == EVERYWHERE:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import time
 
-from tests.differential.arena import TODAY, arena
 from tests.differential.conftest import RUN
-from tests.differential.generator.duel import duel, read_help
+from tests.differential.engines import TODAY, arena
 from tests.differential.generator.generate import generate
+from tests.differential.generator.runner import duel, read_help
 
 SEEDS = range(1, 17)
 SECONDS = 70

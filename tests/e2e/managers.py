@@ -22,8 +22,8 @@ HELPERS = Path(__file__).parent
 
 
 def altered(how: str) -> list[str]:
-    """An engine that is started with this differs as altered.py says."""
-    return ["env", f"PYTHONPATH={ROOT}", sys.executable, str(HELPERS / "altered.py"), how]
+    """An engine that is started with this differs as patched_daemon.py says."""
+    return ["env", f"PYTHONPATH={ROOT}", sys.executable, str(HELPERS / "patched_daemon.py"), how]
 
 
 def cli(lab: Lab, host: str = "m1") -> Docker:

@@ -32,8 +32,8 @@ def _shoald() -> Iterator[Api]:
 
 
 @pytest.fixture
-def now(api: Api) -> Api:
-    """As `api`, asked as clients of today do."""
+def v1_44(api: Api) -> Api:
+    """As `api`, at API version 1.44."""
     return api.at("1.44")
 
 

@@ -13,7 +13,7 @@ from lab.paths import LabError
 from lab.unixhttp import Answer
 from lab.wait import until
 from tests.e2e.client import Docker
-from tests.e2e.reality import differences
+from tests.e2e.hoststate import differences
 
 UNKNOWN = "unknown"
 

@@ -19,12 +19,12 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 
-from tests.differential.arena import arena, latest
 from tests.differential.compare import Difference
-from tests.differential.generator.cutting import cut
-from tests.differential.generator.duel import Duel, duel, kind, read_help
+from tests.differential.engines import arena, latest
 from tests.differential.generator.generate import KINDS, generate
+from tests.differential.generator.runner import Runner, duel, kind, read_help
 from tests.differential.generator.sequence import Sequence as Drawn
+from tests.differential.generator.shrink import cut
 
 
 def main(argv: list[str]) -> int:
@@ -55,7 +55,7 @@ def main(argv: list[str]) -> int:
     age = latest()
     with contextlib.ExitStack() as stack:
 
-        def running(sockets: list[Path]) -> Duel:
+        def running(sockets: list[Path]) -> Runner:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="differ-")))
             names = zip(sockets, ("dockerd", "shoald"), strict=True)
             return duel(*(age.engine(socket, scratch / name, judge=name == "dockerd") for socket, name in names))
@@ -70,7 +70,7 @@ def main(argv: list[str]) -> int:
 class Search:
     """Plays sequences on several pairs of engines, and shows each kind of difference once."""
 
-    def __init__(self, pairs: Sequence[Duel], chosen: argparse.Namespace) -> None:
+    def __init__(self, pairs: Sequence[Runner], chosen: argparse.Namespace) -> None:
         self._pairs, self._chosen = pairs, chosen
         self._help, self._began = read_help(pairs[0].dockerd), time.monotonic()
         self._seen, self._played = Counter[str](), 0
@@ -93,7 +93,7 @@ class Search:
             print(f"{times:4} {name}")
         return bool(self._seen)
 
-    def _play(self, both: Duel) -> None:
+    def _play(self, both: Runner) -> None:
         while (seed := self._next()) is not None:
             drawn = generate(seed, self._help, self._chosen.kinds)
             found = {kind(each): each for each in both.play(drawn)}
@@ -112,7 +112,7 @@ class Search:
             self._played += 1
             return int(self._chosen.seed) + self._played - 1
 
-    def _show(self, seed: int, drawn: Drawn, new: dict[str, Difference], both: Duel) -> None:
+    def _show(self, seed: int, drawn: Drawn, new: dict[str, Difference], both: Runner) -> None:
         """Print the first of the new kinds of differences, and those that its few commands show as well."""
         name = next(iter(new))
         whole: bool = self._chosen.whole

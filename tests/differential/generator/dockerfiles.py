@@ -21,7 +21,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from tests.differential.arena import arena, latest
+from tests.differential.engines import arena, latest
 from tests.differential.run import Engine, run_step
 
 TAG = "gen"

@@ -16,7 +16,7 @@ from itertools import combinations
 from typing import Any
 
 from lab.unixhttp import ask
-from tests.differential.arena import arena, latest
+from tests.differential.engines import arena, latest
 from tests.differential.run import Engine
 
 Body = dict[str, Any]

@@ -13,7 +13,7 @@ _VARIABLE = re.compile(r"\$(?!(?:N|DIR|LOOK|SINCE|NOW)\b)")
 
 @dataclass(frozen=True)
 class Command:
-    """`docker VERB FLAGS REST`. Words may name `$N`, `$DIR` (see run.py), `$LOOK` (see survey.py), and
+    """`docker VERB FLAGS REST`. Words may name `$N`, `$DIR` (see run.py), `$LOOK` (see snapshot.py), and
     `$SINCE` and `$NOW`: when the sequence began, and when the command does."""
 
     verb: tuple[str, ...]

@@ -255,7 +255,7 @@ async def test_reconnect_begins_a_new_session_at_once(world: World) -> None:
         await world.dispatcher.until(lambda: len(world.dispatcher.sessions) == 2)
 
 
-async def test_what_changes_on_the_node_is_told(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_changes_on_the_node_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.agent.agent.DESCRIBE_S", 0.01)
     async with world.up():
         await world.dispatcher.until(lambda: world.dispatcher.heartbeats)

@@ -58,7 +58,7 @@ async def test_only_the_latest_status_travels_and_all_tasks_together() -> None:
     assert reporter.pending == {}
 
 
-async def test_a_task_that_starts_at_once_is_told_of_once_and_a_slow_one_before() -> None:
+async def test_a_task_that_starts_at_once_is_reported_of_once_and_a_slow_one_before() -> None:
     wire = Wire()
     reporter = Reporter(wire.acknowledged)
     async with asyncio.TaskGroup() as group:

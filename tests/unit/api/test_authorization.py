@@ -22,7 +22,7 @@ from worker.engine.plugins.authorization import AuthorizationPlugins
 REQUEST, RESPONSE = "AuthZPlugin.AuthZReq", "AuthZPlugin.AuthZRes"
 
 
-class Judge:
+class Oracle:
     """The plugin: what it was asked, and what it is to say; and a client of the API that it guards."""
 
     def __init__(self, directory: Path) -> None:
@@ -53,8 +53,8 @@ class Judge:
 
 
 @pytest.fixture
-async def judge(tmp_path: Path) -> AsyncIterator[Judge]:
-    judge = Judge(tmp_path)
+async def judge(tmp_path: Path) -> AsyncIterator[Oracle]:
+    judge = Oracle(tmp_path)
     plugin = web.Application()
     plugin.router.add_post("/{method}", judge.serve)
     runner = web.AppRunner(plugin)
@@ -77,7 +77,7 @@ async def judge(tmp_path: Path) -> AsyncIterator[Judge]:
 
 
 @pytest.mark.parametrize("headers", [{"Content-Type": "application/json"}, {}])
-async def test_it_sees_request_and_answer_and_no_password(judge: Judge, headers: dict[str, str]) -> None:
+async def test_it_sees_request_and_answer_and_no_password(judge: Oracle, headers: dict[str, str]) -> None:
     secret = {"X-Registry-Auth": "secret"}
     assert (await judge.post("/v1.44/containers/create?name=a", b'{"Image": "i"}', **headers, **secret))[0] == 201
     assert judge.made == [{"Image": "i"}]
@@ -89,7 +89,7 @@ async def test_it_sees_request_and_answer_and_no_password(judge: Judge, headers:
     assert "secret" not in json.dumps(judge.asked)
 
 
-async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Judge) -> None:
+async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Oracle) -> None:
     login = {"username": "me", "password": "secret"}
     assert (await judge.post("/v1.44/auth", json.dumps(login).encode()))[0] == 201
     assert judge.made == [login]
@@ -98,7 +98,7 @@ async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Judg
     ] * 2
 
 
-async def test_what_it_forbids_is_not_done(judge: Judge) -> None:
+async def test_what_it_forbids_is_not_done(judge: Oracle) -> None:
     judge.verdicts[REQUEST] = {"Allow": False, "Msg": "not you"}
     status, text = await judge.post("/containers/create", b"{}")
     assert (status, json.loads(text)) == (403, {"message": "authorization denied by plugin judge: not you"})
@@ -107,7 +107,7 @@ async def test_what_it_forbids_is_not_done(judge: Judge) -> None:
     assert (await judge.post("/containers/create", b"{}"))[0] == 403
 
 
-async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Judge) -> None:
+async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Oracle) -> None:
     judge.verdicts[REQUEST] = {"Allow": True, "Err": "I am confused"}
     assert (await judge.post("/containers/create", b"{}"))[0] == 500
     (judge.directory / "judge.sock").unlink()
@@ -115,6 +115,6 @@ async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Judge) -> None:
     assert judge.made == []
 
 
-async def test_what_streams_is_not_held_for_it(judge: Judge) -> None:
+async def test_what_streams_is_not_held_for_it(judge: Oracle) -> None:
     assert await judge.post("/images/load", b"x" * 20_000_000) == (200, "20000000")
     assert judge.asked[0][1]["RequestBody"] == ""

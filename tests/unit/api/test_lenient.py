@@ -68,7 +68,7 @@ class Request(msgspec.Struct, rename="pascal"):
     gated: Annotated[int, since("1.40", gated=True)] = 0
 
 
-def test_unknown_keys_are_told_and_those_that_matter_are_marked() -> None:
+def test_unknown_keys_are_reported_and_those_that_matter_are_marked() -> None:
     unknown: list[UnknownKey] = []
     decode(b'{"Odd": 1, "GPU": "all"}', Request, unknown)
     assert unknown == [UnknownKey("Odd", False), UnknownKey("GPU", True)]

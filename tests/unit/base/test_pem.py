@@ -66,7 +66,7 @@ def test_files_put_together_each_with_its_mark(tmp_path: Path, issued: tuple[byt
     assert len(context.get_ca_certs()) == 3
 
 
-def test_what_can_not_be_used_is_told_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
+def test_what_can_not_be_used_is_reported_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
     ca, certificate, key = issued
     der = ssl.PEM_cert_to_DER_cert(ca.decode())
     for content, kind, told in (

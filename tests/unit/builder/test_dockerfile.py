@@ -79,7 +79,7 @@ def test_flags() -> None:
         ("", "file with no instructions"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_told(text: str, told: str) -> None:
+def test_what_is_wrong_is_reported(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(told)):
         parse(text)
 

@@ -76,7 +76,7 @@ async def test_long_output_is_not_kept_to_its_end() -> None:
     assert [len(news.logs) for news in kept.log("one") or ()] == [1, 1, 0]
 
 
-async def test_changes_are_told_as_they_come() -> None:
+async def test_changes_are_reported_as_they_come() -> None:
     kept = History(SystemClock())
     built(kept, "old")
     async with aclosing(kept.listen(HistoryRequest())) as events:  # type: ignore[type-var]

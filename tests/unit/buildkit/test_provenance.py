@@ -60,7 +60,7 @@ def told(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict[str, Any
         ({"attest:sbom": "type=sbom,generator=own"}, ProvenanceOptions(scanner="own")),
     ],
 )
-def test_wishes(options: dict[str, str], found: ProvenanceOptions) -> None:
+def test_requests(options: dict[str, str], found: ProvenanceOptions) -> None:
     assert parse_options(options) == found
 
 

@@ -53,7 +53,7 @@ async def test_a_failed_create_takes_its_volume_and_directory_back(bench: Bench)
     assert not list((bench.directory / "data/containers").iterdir())
 
 
-async def test_a_network_that_is_not_there_is_told_by_the_start(bench: Bench) -> None:
+async def test_a_network_that_is_not_there_is_reported_by_the_start(bench: Bench) -> None:
     """A 404 from create would make clients pull the image, which is there."""
     container_id = await bench.create(host={"network_mode": "nosuch"})
     with pytest.raises(NotFound, match="network nosuch"):
@@ -218,7 +218,7 @@ async def test_a_start_that_fails_leaves_nothing_but_its_reason(bench: Bench) ->
     assert (await bench.containers.inspect(container_id)).state.error == ""
 
 
-async def test_a_network_that_fails_is_told_before_the_runtime_that_misses_its_namespace(
+async def test_a_network_that_fails_is_reported_before_the_runtime_that_misses_its_namespace(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     attach, missed = bench.networks.attach, asyncio.Event()
@@ -355,7 +355,7 @@ async def test_a_bad_update_changes_nothing(bench: Bench) -> None:
     assert not bench.runtime.updates
 
 
-async def test_a_limit_that_cannot_be_is_told_before_one_that_does_not_fit(bench: Bench) -> None:
+async def test_a_limit_that_cannot_be_is_reported_before_one_that_does_not_fit(bench: Bench) -> None:
     container_id = await bench.create(host={"nano_cpus": 500_000_000})
     with pytest.raises(InvalidArgument, match="CPU cfs quota can not be less"):
         await bench.containers.update(container_id, UpdateBody(cpu_quota=1))
@@ -371,7 +371,7 @@ async def test_a_reservation_may_come_to_lie_above_the_limit(bench: Bench) -> No
         await bench.containers.update(container_id, UpdateBody(memory=32 << 20, memory_reservation=512 << 20))
 
 
-async def test_of_two_faults_the_mount_is_told_before_the_link(bench: Bench) -> None:
+async def test_of_two_faults_the_mount_is_reported_before_the_link(bench: Bench) -> None:
     with pytest.raises(InvalidArgument, match="Duplicate mount point: /data"):
         await bench.create(host={"links": ["nobody"], "binds": ["/tmp:/data"], "tmpfs": {"/data": ""}})
 
@@ -475,7 +475,7 @@ async def test_a_container_in_the_network_of_another_joins_no_further_network(be
         await bench.containers.connect_network("web", "other", None)
 
 
-async def test_the_end_is_told_when_networks_and_volumes_are_free(
+async def test_the_end_is_reported_when_networks_and_volumes_are_free(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     container_id = await bench.create(host={"binds": ["data:/data"]})
@@ -519,7 +519,7 @@ async def test_off_the_last_network_and_on_again(bench: Bench) -> None:
     assert (await bench.containers.inspect("web")).host_config.network_mode == "default"
 
 
-async def test_a_domain_name_beside_the_hosts_names_is_told(bench: Bench) -> None:
+async def test_a_domain_name_beside_the_hosts_names_is_reported(bench: Bench) -> None:
     host = HostConfig(uts_mode="host")
     answer = await bench.containers.create("", CreateBody(image="busybox", domainname="example.com", host_config=host))
     assert [warning.partition(":")[0] for warning in answer.warnings] == ["Domainname is discarded"]

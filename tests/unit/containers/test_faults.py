@@ -84,7 +84,7 @@ async def told(bench: Bench, fields: dict[str, Any]) -> str:
     return caught.value.message
 
 
-async def test_of_two_faults_the_first_in_dockerd_s_order_is_told(bench: Bench) -> None:
+async def test_of_two_faults_the_first_in_dockerd_s_order_is_reported(bench: Bench) -> None:
     await bench.create("taken")
     for fields, text in FAULTS:
         assert text in await told(bench, fields)
@@ -93,7 +93,7 @@ async def test_of_two_faults_the_first_in_dockerd_s_order_is_told(bench: Bench) 
             assert text in await told(bench, later | fields), f"{fields} and {later}"
 
 
-async def test_an_impossible_update_is_told_before_a_container_that_is_not_there(bench: Bench) -> None:
+async def test_an_impossible_update_is_reported_before_a_container_that_is_not_there(bench: Bench) -> None:
     for body, text in (
         (UpdateBody(restart_policy=RestartPolicy(name="odd")), "invalid restart policy"),
         (UpdateBody(memory=5), "Minimum memory limit"),

@@ -103,7 +103,7 @@ async def test_ids_by_prefix(bench: Bench) -> None:
         bench.containers.get("")
 
 
-async def test_an_item_is_made_anew_only_after_a_change(bench: Bench) -> None:
+async def test_an_item_is_made_again_only_after_a_change(bench: Bench) -> None:
     await bench.run("web")
     await bench.create("idle")
 

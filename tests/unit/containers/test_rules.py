@@ -513,7 +513,7 @@ def test_records_survive_their_encoding() -> None:
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(record), type=ContainerRecord) == record
 
 
-def test_a_set_of_processors_has_no_blanks() -> None:
+def test_a_set_of_cpus_has_no_blanks() -> None:
     assert parse_cpuset("0-2,5", "cpus") == {0, 1, 2, 5}
     with pytest.raises(InvalidArgument, match="Invalid value 0, 1 for cpuset cpus: invalid format: 0, 1"):
         parse_cpuset("0, 1", "cpus")

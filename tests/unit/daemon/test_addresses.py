@@ -62,7 +62,7 @@ def test_an_ambiguous_host_has_to_say() -> None:
     assert caught.value.message.endswith("(10.0.0.5 on eth0 and 10.1.0.5 on eth1)")
 
 
-def test_a_host_without_address_has_to_say() -> None:
+def test_advertise_addr_is_required_without_an_address() -> None:
     with pytest.raises(InvalidArgument, match="could not find the system's IP address"):
         resolve_advertise("", "", "0.0.0.0:2377", Interfaces(lo="127.0.0.1"))
 

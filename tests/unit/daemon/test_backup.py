@@ -25,7 +25,7 @@ def settled(swarm: Swarm, root: Path) -> Path:
     return root
 
 
-async def test_a_live_manager_is_backed_up_and_begins_anew_elsewhere(
+async def test_a_live_manager_is_backed_up_and_begins_again_elsewhere(
     tmp_path: Path,
 ) -> None:
     root, target = tmp_path / "old", tmp_path / "x.backup"

@@ -33,7 +33,7 @@ def load(tmp_path: Path, settings: dict[str, Any] | bytes, *flags: str) -> daemo
     return daemon_config.load([*flags, "--config-file", str(file)])
 
 
-def test_what_means_nothing_here_is_told(tmp_path: Path) -> None:
+def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
     found = load(tmp_path, AS_FOUND)
     assert sorted(told.partition(":")[0] for told in found.without_effect) == sorted(AS_FOUND)
 

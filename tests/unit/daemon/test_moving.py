@@ -32,7 +32,7 @@ def state(**fields: str | bool) -> NodeState:
         (state(requested_advertise=OLD, default_advertise=NEW), NEW, {"eth0": NEW}, OLD),
     ],
 )
-def test_the_address_that_others_are_told(
+def test_the_address_that_others_are_reported(
     before: NodeState, default: str, interfaces: dict[str, str], advertised: str
 ) -> None:
     assert readdressed(before, default, Interfaces(interfaces)).advertise_addr == f"{advertised}:2377"

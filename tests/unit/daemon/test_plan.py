@@ -13,7 +13,7 @@ def a_spec(*env: str, replicas: int = 1) -> ServiceSpec:
     return service_spec(ServiceSpec(name="web", task_template=template, mode=mode))
 
 
-def test_an_update_is_told_field_by_field() -> None:
+def test_an_update_is_reported_field_by_field() -> None:
     assert list(compared(a_spec("A=1"), a_spec("A=1"))) == []
     assert list(compared(a_spec("A=1"), a_spec("A=2"))) == [
         "service web would change; its tasks would be replaced",

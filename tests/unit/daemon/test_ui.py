@@ -80,7 +80,7 @@ def test_other_keys_open_nothing(case: str) -> None:
         ("DELETE", "containers/../nodes/abc", False),
     ],
 )
-def test_what_the_page_may_ask(method: str, path: str, allowed: bool) -> None:
+def test_what_the_web_ui_may_ask(method: str, path: str, allowed: bool) -> None:
     assert is_allowed(method, path) is allowed
 
 
@@ -261,7 +261,7 @@ async def _lines(world: World, wanted: int) -> list[Any]:
         return [json.loads(await answer.content.readline()) for _ in range(wanted)]
 
 
-async def test_the_feed_joins_picture_and_events(world: World) -> None:
+async def test_the_feed_joins_overview_and_events(world: World) -> None:
     await world.enter()
     world.daemon.overview = [b'{"Begins":true}\n{"Wh', b'ole":tr', b"ue}\n"]
     told = await _lines(world, 4)
@@ -269,7 +269,7 @@ async def test_the_feed_joins_picture_and_events(world: World) -> None:
     assert [each["Event"]["Type"] for each in told if "Event" in each] == ["x", "y"]
 
 
-async def test_the_feed_says_why_there_is_no_picture(world: World) -> None:
+async def test_the_feed_says_why_there_is_no_overview(world: World) -> None:
     await world.enter()
     assert {"Alone": "no manager here"} in await _lines(world, 3)
 

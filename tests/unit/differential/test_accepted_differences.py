@@ -11,11 +11,11 @@ import json
 import pytest
 
 from tests.differential.compare import Outcome
-from tests.differential.generator import duel
+from tests.differential.generator import runner
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command
-from tests.differential.generator.swarm import duel as swarm_duel
-from tests.differential.generator.swarm.meant import meant as swarm_meant
+from tests.differential.generator.swarm import runner as swarm_duel
+from tests.differential.generator.swarm.known_differences.values import meant as swarm_meant
 
 OK, REFUSED = Outcome(0, "", ""), Outcome(125, "", "docker: Error response from daemon: no.\n")
 RUN = (Command(("run",)), OK)
@@ -31,7 +31,7 @@ def outcome(value):
 
 def reported(ours, theirs, step="end", after=()):
     sequence, outcomes = tuple(command for command, _ in after), [each for _, each in after]
-    return list(duel._differences([step], [outcome(ours)], [outcome(theirs)], duel._also_meant(sequence, outcomes)))
+    return list(runner._differences([step], [outcome(ours)], [outcome(theirs)], runner._also_meant(sequence, outcomes)))
 
 
 def check(shape, dockerd, accepted, faults, **context):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential import compare, normal, scenario
+from tests.differential import compare, normalize, scenario
 from tests.differential.compare import Outcome
 from tests.differential.scenario import BadScenario, Kind, Known, Step
 
@@ -66,7 +66,7 @@ def test_status_and_both_streams_are_compared() -> None:
     assert [each.place for each in found] == ["3.code", "3.out", "3.err"]
 
 
-def test_known_differences_are_told_from_bugs() -> None:
+def test_known_differences_are_reported_from_bugs() -> None:
     steps = [Step("one"), Step("two"), Step("set-up", compared=False)]
     ours = [outcome('{"a": 1, "b": {"c": 1}}'), outcome("x", code=1), outcome("p")]
     theirs = [outcome('{"a": 2, "b": {"c": 2}}'), outcome("y", code=0), outcome("q")]
@@ -106,7 +106,7 @@ def test_a_file_is_read(tmp_path: Path) -> None:
     one, two = scenario.load(tmp_path)
     assert (one.id, one.alone, two.alone) == ("noun: one", True, False)
     assert one.steps == (Step("set up", compared=False), Step("docker ps   -a"))
-    assert [(each.place, each.kind) for each in one.known] == [("1.out", Kind.MEANT), ("2.err", Kind.OPEN)]
+    assert [(each.place, each.kind) for each in one.known] == [("1.out", Kind.KNOWN_DIFFERENCES), ("2.err", Kind.OPEN)]
     assert one.tag != two.tag
 
 
@@ -133,6 +133,6 @@ def test_there_are_scenarios_enough() -> None:
 
 
 def test_json_is_only_what_is_json_as_a_whole() -> None:
-    assert normal.parse("[oops] text") is None
-    assert normal.parse('{"a": 1}\n\n{"a": 2}\n') == [{"a": 1}, {"a": 2}]
-    assert normal.parse("5") is None
+    assert normalize.parse("[oops] text") is None
+    assert normalize.parse('{"a": 1}\n\n{"a": 2}\n') == [{"a": 1}, {"a": 2}]
+    assert normalize.parse("5") is None

@@ -15,7 +15,7 @@ from tests.differential.generator.flags import Flag, flags
 from tests.differential.generator.generate import ASKED, generate
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, quoted
-from tests.differential.generator.survey import events, seen, untold
+from tests.differential.generator.snapshot import events, seen, untold
 from tests.differential.generator.values import drawn, read
 from worker.engine.builder.dockerfile.parser import INSTRUCTIONS
 
@@ -115,7 +115,7 @@ def test_names_of_the_run_are_filled_in_and_nothing_else_is() -> None:
     assert told.splitlines() == command.filled(values), "a shell reads the command as it was played"
 
 
-def test_what_a_container_sees_is_told_by_topic_and_name() -> None:
+def test_what_a_container_sees_is_reported_by_topic_and_name() -> None:
     text = "== mounts\n/\trw  overlay\n/data\tro\r\n/data\trw\n== links\n"
     assert seen(text) == {"mounts": {"/": "rw overlay", "/data": ["ro", "rw"]}, "links": {}}
 
@@ -130,13 +130,13 @@ def test_a_hardware_address_is_compared_where_it_was_asked_for() -> None:
     assert seen(text) == {"links": {"eth0": "link/ether (chosen) brd x", "eth1": "link/ether 92:d0:c6:0a:29:33 brd x"}}
 
 
-def test_events_are_told_by_object_without_their_times() -> None:
+def test_events_are_reported_by_object_without_their_times() -> None:
     actor = {"ID": "1", "Attributes": {"name": "c", "image": "i", "execDuration": "3"}}
     told = [{"Type": "container", "Action": "die", "Actor": actor, "time": each} for each in (1, 2)]
     assert events(told) == {"container c die": ["image=i", "image=i"]}
 
 
-def test_unnamed_volumes_are_told_by_how_they_are_mounted() -> None:
+def test_unnamed_volumes_are_reported_by_how_they_are_mounted() -> None:
     """Not by the identities of their containers."""
     mounts = [{"container": "b" * 64, "rw": "false"}, {"container": "a" * 64, "rw": "true"}]
     told = [{"Type": "volume", "Action": "mount", "Actor": {"ID": "c" * 64, "Attributes": each}} for each in mounts]

@@ -6,11 +6,11 @@ from typing import Any
 
 from tests.differential.compare import Difference
 from tests.differential.generator.swarm.__main__ import summary
-from tests.differential.generator.swarm.board import Board
-from tests.differential.generator.swarm.meant import meant
-from tests.differential.generator.swarm.partings import Snapshot, apart, follows, moved, parted
+from tests.differential.generator.swarm.known_differences.divergences import Snapshot, apart, follows, moved, parted
+from tests.differential.generator.swarm.known_differences.values import meant
+from tests.differential.generator.swarm.poller import Poller
 from tests.differential.generator.swarm.settling import lingering, restless
-from tests.differential.generator.swarm.survey import named, places
+from tests.differential.generator.swarm.snapshot import named, places
 
 SERVICE = {"ID": "s1", "Spec": {"Name": "gen1-w0"}}
 
@@ -58,13 +58,13 @@ def test_readers_get_their_own_rows_of_one_list() -> None:
         asked.append(path)
         return lists[path]
 
-    board = Board(get)
+    board = Poller(get)
     assert board.read("gen1") == ([SERVICE], lists["/tasks"])
     assert board.read("gen2") == ([lists["/services"][1]], [])
     assert asked == ["/services", "/tasks"] * 2, "each question has an answer that is not older than the question"
 
 
-def test_only_failures_alone_are_a_slot_that_begins_anew() -> None:
+def test_only_failures_alone_are_a_slot_that_begins_again() -> None:
     failed = "{'Err': 'no such group', 'Message': 'starting', 'State': 'failed', 'ports': {}, 'wanted': 'shutdown'}"
     runs = "{'Err': None, 'Message': 'started', 'State': 'running', 'ports': {}, 'wanted': 'running'}"
     place = "end.json/tasks/gen1-w0.1"

@@ -115,7 +115,7 @@ async def test_a_running_container_is_adopted_and_not_started_again() -> None:
     assert engine.calls == []
 
 
-async def test_what_ended_while_nobody_looked_is_told_with_its_exit_code() -> None:
+async def test_what_ended_while_nobody_looked_is_reported_with_its_exit_code() -> None:
     engine = FakeEngine()
     engine.boxes["t1"] = Box("c9", Phase.EXITED, exit_code=3)
     driven = Driven(engine, TASK, TaskStatus(state=S.RUNNING, container_id="c9"))
@@ -144,7 +144,7 @@ async def test_a_stop_that_failed_is_tried_again(monkeypatch: pytest.MonkeyPatch
     assert engine.calls == [("stop", "t1")] * 3
 
 
-async def test_a_wish_from_the_past_is_not_taken() -> None:
+async def test_a_request_from_the_past_is_not_taken() -> None:
     driven = Driven(FakeEngine(), replace(TASK, desired_state=S.SHUTDOWN))
     driven.controller.update(TASK)
     assert driven.controller.task.desired_state is S.SHUTDOWN

@@ -48,7 +48,7 @@ class Clock:
         return self.now
 
 
-async def test_what_is_missing_is_pulled_and_why_it_can_not_be_is_told() -> None:
+async def test_what_is_missing_is_pulled_and_why_it_can_not_be_is_reported() -> None:
     store = Store()
     await TaskImages(store).ensure("a", None)
     assert store.pulls == ["a"]

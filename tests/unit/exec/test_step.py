@@ -130,7 +130,7 @@ def test_the_grace_period_is_the_specs_or_ten_seconds() -> None:
     assert stop_grace_ns(replace(task(S.RUNNING), spec=spec)) == 0
 
 
-def test_ports_of_the_host_are_told_while_the_container_runs() -> None:
+def test_ports_of_the_host_are_reported_while_the_container_runs() -> None:
     port = PortConfig(target_port=80, published_port=32801, publish_mode="host")
     running = step(task(S.RUNNING), status(S.STARTING), msgspec.structs.replace(seen(R), ports=(port,)), NOW).status
     assert running is not None

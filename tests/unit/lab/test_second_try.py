@@ -120,7 +120,7 @@ def run(tree: Path, *words: str) -> tuple[int, str, list[str]]:
     return done.returncode, done.stdout, [line.partition(", ")[0] for line in summary if "second try: " not in line]
 
 
-def test_what_passes_at_the_second_try_is_unsteady_and_the_run_is_green(tree: Path) -> None:
+def test_what_passes_at_the_second_try_is_flaky_and_the_run_is_green(tree: Path) -> None:
     add(tree, "e2e/test_one.py", PASSES + FAILS_ONCE)
     add(tree, "e2e/test_two.py", PASSES + CRASHES_ONCE)
     add(tree, "e2e/test_nothing_left.py", PASSES + TEARS_DOWN_ONCE)
@@ -184,7 +184,7 @@ def test_no_second_try(tree: Path, text: str, words: tuple[str, ...]) -> None:
     assert "== second try" not in said
 
 
-def test_fail_fast_goes_on_after_an_unsteady_test_and_stops_after_a_failed_one(tree: Path) -> None:
+def test_fail_fast_goes_on_after_an_flaky_test_and_stops_after_a_failed_one(tree: Path) -> None:
     add(tree, "integration/test_one.py", FAILS_ONCE)
     add(tree, "differential/test_one.py", ALWAYS_FAILS)
     code, _, summary = run(tree, "--fail-fast", "--only", "integration,differential,kernel")

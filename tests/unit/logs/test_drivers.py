@@ -252,7 +252,7 @@ def test_fluentd() -> None:
     assert option == {"chunk": formats.chunk_name(ABOUT.id, AT_NS)}
 
 
-def test_fluentd_is_told_of_parts() -> None:
+def test_fluentd_is_reported_of_parts() -> None:
     fluentd = formats.Fluentd({}, ABOUT)
     lines = [b"a" * PART_BYTES, b"b" * PART_BYTES, b"c\n", b"whole\n", b"end without newline"]
     records = [msgspec.msgpack.decode(fluentd.messages(entry(data.decode()))[0])[2] for data in lines]
@@ -525,7 +525,7 @@ def test_a_reader_goes_on_where_another_was(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_place_that_was_rotated_away_is_told(tmp_path: Path) -> None:
+def test_a_place_that_was_rotated_away_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "log"
     log = writing(path, max_bytes=500, max_files=2)
     log.write(1, b"0\n")

@@ -12,7 +12,7 @@ from worker.engine.logs.jsonfile import JsonFileLog
 from worker.engine.syscalls.inotify import Directories
 
 
-async def test_a_follower_is_told(tmp_path: Path) -> None:
+async def test_a_follower_is_reported(tmp_path: Path) -> None:
     before = len(os.listdir("/proc/self/fd"))
     path, directories, ended = tmp_path / "log", Directories(), asyncio.Event()
     log = JsonFileLog(str(path), 600, 3)

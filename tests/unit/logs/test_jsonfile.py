@@ -93,7 +93,7 @@ def test_rotation_keeps_so_many_files(tmp_path: Path) -> None:
     assert kept == [f"line {number}\n" for number in range(30 - len(kept), 30)]
 
 
-def test_one_file_starts_anew_and_a_restart_appends(tmp_path: Path) -> None:
+def test_one_file_starts_again_and_a_restart_appends(tmp_path: Path) -> None:
     path = tmp_path / "log"
     log = JsonFileLog(str(path), max_bytes=200, max_files=1)
     for number in range(30):

@@ -107,7 +107,7 @@ async def test_the_end_of_a_plugin_shows_and_another_takes_over(tmp_path: Path) 
     assert list(bench.pipes.iterdir()) == []
 
 
-async def test_a_refused_option_is_told(tmp_path: Path) -> None:
+async def test_a_refused_option_is_reported(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     about = replace(ABOUT, options={"refuse": ""})
     async with bench.running():

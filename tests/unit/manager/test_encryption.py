@@ -54,7 +54,7 @@ async def test_on_an_ingress_network_the_nodes_with_a_gate_are_heard_too() -> No
     assert [each.spi for each in seen(store, truth, "n1").keys or ()] == [21, 31]
 
 
-async def test_a_node_of_an_older_version_is_not_told_of_the_network() -> None:
+async def test_a_node_of_an_older_version_is_not_reported_of_the_network() -> None:
     store, truth = await swarm(able(1, 11), node("n2", "192.168.0.2"))
     assert not wanted(truth, store, "n2").networks
     assert not wanted(truth, store, "n2").services

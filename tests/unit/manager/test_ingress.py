@@ -147,7 +147,7 @@ async def test_any_network_may_have_the_name_then() -> None:
     assert await writes.create_network(ops.CreateNetwork(spec=OWN))
 
 
-async def test_nodes_are_told_of_its_settings() -> None:
+async def test_nodes_are_reported_of_its_settings() -> None:
     nodes = [replace(make.node(name), status=NodeStatus(addr=f"192.168.0.{name[1]}")) for name in ("n1", "n2")]
     store, writes = await without(*nodes)
     made = await writes.create_network(ops.CreateNetwork(spec=OWN))
@@ -202,7 +202,7 @@ async def test_who_removes_or_makes_one_hears_of_it_when_all_nodes_have_moved() 
         assert ingress_endpoints(store) == ({made} if made else set())
 
 
-async def test_managers_of_the_release_before_would_make_the_old_one_anew() -> None:
+async def test_managers_of_the_release_before_would_make_the_old_one_again() -> None:
     status = ManagerStatus(raft_id=1)
     old = at(0, make.node("m2", role="manager", manager_status=status))
     store, writes = await swarm(at(1, make.node("m1", manager_status=status)), old)

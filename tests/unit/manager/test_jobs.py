@@ -81,7 +81,7 @@ async def test_what_a_lost_node_has_not_finished_runs_elsewhere() -> None:
     assert (counts(model), model.counts()) == ((0, 3, 6), {}), "what the node still ran is stopped, and counts no more"
 
 
-async def test_an_update_begins_anew_when_the_tasks_before_have_stopped() -> None:
+async def test_an_update_begins_again_when_the_tasks_before_have_stopped() -> None:
     model = Model()
     await model.begin(2)
     await execute(model, job(5))

@@ -272,7 +272,7 @@ async def test_both_places_of_a_service_s_networks_mean_the_same() -> None:
 # --- what nodes are told ------------------------------------------------------------------------------------------
 
 
-async def test_a_node_is_told_of_the_networks_of_its_tasks_alone() -> None:
+async def test_a_node_is_reported_of_the_networks_of_its_tasks_alone() -> None:
     store, truth = await told(task("t", "10.1.0.3"))
     here, there = wanted(truth, store, "n1"), wanted(truth, store, "n2")
     assert list(here.networks) == ["net"]
@@ -332,7 +332,7 @@ async def test_a_node_that_gets_on_concerns_others_when_it_has_a_gate_where_some
     assert concerns(msgspec.structs.replace(plain, attachments=[used]), plain)
 
 
-async def test_a_label_moves_tcp_ports_to_the_relay_and_back() -> None:
+async def test_a_label_moves_tcp_ports_to_the_proxy_and_back() -> None:
     def with_mesh(**labels: str) -> Service:
         ports = [PortConfig(protocol=kind, published_port=53, target_port=5353) for kind in ("tcp", "udp")]
         made = service(**labels)

@@ -96,7 +96,7 @@ def test_a_task_has_an_address_of_each_kind_and_none_is_anybody_else_s() -> None
     assert place.addresses == ["10.0.0.2/24", "fd00:77::5:a00:2/64"], "the gateway is not in the range"
 
 
-async def test_nodes_are_told_of_both_addresses_of_tasks_and_guests() -> None:
+async def test_nodes_are_reported_of_both_addresses_of_tasks_and_attachments() -> None:
     pool = IPAMPool(subnet="fd00:77::/64", gateway="fd00:77::1")
     net = msgspec.structs.replace(network(attachable=True), pool6=pool)
     both = [NetworkAttachment(network_id="net", addresses=["10.1.0.3/29", "fd00:77::a01:3/64"])]

@@ -37,7 +37,7 @@ from tests.unit.manager.swarm import CLOCK, Host, Swarm, free_addr, service_spec
 replace = msgspec.structs.replace
 
 
-async def test_the_last_manager_of_three_begins_anew_with_everything_and_takes_new_ones(tmp_path: Path) -> None:
+async def test_the_last_manager_of_three_begins_again_with_everything_and_takes_new_ones(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         first, second, third = swarm.first, await swarm.add_manager("m2"), await swarm.add_manager("m3")
         await first.control().create_service(service_spec(replicas=2))

@@ -278,7 +278,7 @@ def test_a_failure_brings_the_previous_spec_back() -> None:
     assert stuck.update_status.message.startswith("update paused due to failure or early termination of task ")
 
 
-def test_a_slot_that_has_given_up_is_tried_anew_with_other_ports() -> None:
+def test_a_slot_that_has_given_up_is_tried_again_with_other_ports() -> None:
     once = make.template(restart=RestartPolicy(condition="none"))
     old, port = make.service(task=once), PortConfig(target_port=80, published_port=8080)
     ended = msgspec.structs.replace(
@@ -290,7 +290,7 @@ def test_a_slot_that_has_given_up_is_tried_anew_with_other_ports() -> None:
     assert summary(plan(msgspec.structs.replace(service, spec=published), [ended])) == [[("new", 1, "running")]]
 
 
-def test_a_rollback_of_ports_tries_a_slot_that_has_given_up_anew() -> None:
+def test_a_rollback_of_ports_tries_a_slot_that_has_given_up_again() -> None:
     """The service's endpoint follows a moment later."""
     once = make.template(restart=RestartPolicy(condition="none"))
     endpoint = Endpoint(ports=[PortConfig(target_port=80, published_port=8080)])

@@ -1,4 +1,4 @@
-"""Whose forwarding it is. What follows from that is in tests/integration/test_forwarding.py."""
+"""Whose forwarding it is. What follows from that is in tests/integration/networks/test_forwarding.py."""
 
 from __future__ import annotations
 

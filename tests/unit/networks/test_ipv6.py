@@ -1,4 +1,5 @@
-"""What IPv6 adds to the decisions of networking. What the kernel makes of them is in tests/integration/test_ipv6.py."""
+"""What IPv6 adds to the decisions of networking. What the kernel makes of them is in
+tests/integration/networks/test_ipv6.py."""
 
 from __future__ import annotations
 

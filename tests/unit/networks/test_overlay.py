@@ -285,7 +285,7 @@ STATES: list[dict[str, tuple[str, ...]]] = [
 @pytest.mark.root
 @pytest.mark.parametrize("before", STATES)
 @pytest.mark.parametrize("after", STATES)
-def test_changing_a_table_comes_to_the_same_as_writing_it_anew(
+def test_changing_a_table_comes_to_the_same_as_writing_it_again(
     before: dict[str, tuple[str, ...]], after: dict[str, tuple[str, ...]]
 ) -> None:
     def listed(*transactions: str) -> list[str]:
@@ -319,7 +319,7 @@ MESH_STATES: list[dict[loadbalancer.Entrance, list[tuple[str, int]]]] = [
 @pytest.mark.root
 @pytest.mark.parametrize("before", MESH_STATES)
 @pytest.mark.parametrize("after", MESH_STATES)
-def test_changing_the_mesh_comes_to_the_same_as_writing_it_anew(
+def test_changing_the_mesh_comes_to_the_same_as_writing_it_again(
     before: loadbalancer.Publications, after: loadbalancer.Publications
 ) -> None:
     def listed(table: str, *transactions: str) -> list[str]:

@@ -21,7 +21,7 @@ from worker.engine.networks.ports.allocator import (
 )
 
 
-def test_wishes_in_order_of_ports() -> None:
+def test_requests_in_order_of_ports() -> None:
     found = port_requests(
         {"80/tcp": [PortBinding(host_port="8080"), PortBinding(host_ip="127.0.0.1", host_port="9000-9002")], "22": []},
         ["53/udp", "80/tcp"],

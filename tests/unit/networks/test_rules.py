@@ -1,4 +1,4 @@
-"""nftables text. That the kernel takes it and does what it says is in tests/integration/test_networks.py."""
+"""nftables text. That the kernel takes it and does what it says is in tests/integration/networks/test_networks.py."""
 
 from __future__ import annotations
 

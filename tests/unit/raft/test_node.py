@@ -244,7 +244,7 @@ async def test_a_log_of_another_member_is_refused(group: Group) -> None:
         await impostor.start()
 
 
-async def test_a_failing_disk_ends_the_member_and_its_callers_are_told(group: Group) -> None:
+async def test_a_failing_disk_ends_the_member_and_its_callers_are_reported(group: Group) -> None:
     await group.grow(1)
     (founder,) = group.hosts
     assert isinstance(founder.node._storage, SqliteStorage)

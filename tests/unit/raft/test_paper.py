@@ -203,7 +203,7 @@ def test_who_hears_a_leader_ignores_candidates() -> None:
     assert net.raft(2).term == 2
 
 
-def test_a_learner_that_was_let_go_unheard_asks_and_is_told() -> None:
+def test_a_learner_that_was_let_go_unheard_asks_and_is_reported() -> None:
     """It never campaigns, so nobody would have reason to tell it."""
     net = Net(1, 2, 3)
     net.elect(1)

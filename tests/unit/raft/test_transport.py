@@ -108,7 +108,7 @@ async def test_a_dead_peer_costs_a_bounded_queue(ends: tuple[End, End]) -> None:
     assert not one.transport._links[2]._queue
 
 
-async def test_a_broken_connection_is_told_on_both_sides(ends: tuple[End, End]) -> None:
+async def test_a_broken_connection_is_reported_on_both_sides(ends: tuple[End, End]) -> None:
     one, two = ends
     one.transport.send([beat(1), beat(2)])
     two.transport.send([beat(1, to=1, sender=2)])

@@ -123,7 +123,7 @@ async def test_blobs_behind_signed_addresses(registries: Registries, registry: R
     await registries.pull(f"{registry.host}/app")
 
 
-async def test_a_registry_that_asks_for_patience_gets_it(registries: Registries, registry: RegistryServer) -> None:
+async def test_pull_retries_when_rate_limited(registries: Registries, registry: RegistryServer) -> None:
     registry.add("app", "latest", two_layers())
     ready_at = 0.0
 
@@ -271,7 +271,7 @@ def _unpacked(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.usefixtures("_unpacked")
 class TestFaults:
     @pytest.mark.parametrize("status", [429, 500, 503])
-    async def test_a_passing_trouble_is_sat_out(
+    async def test_a_passing_problem_is_sat_out(
         self, registries: Registries, registry: RegistryServer, status: int
     ) -> None:
         image = two_layers()
@@ -285,7 +285,7 @@ class TestFaults:
         with pytest.raises(Upstream, match="503"):
             await Registries(host.store, RegistryConfig(retry_delay_s=0.01, attempts=2)).pull(f"{registry.host}/app")
 
-    async def test_a_lasting_trouble_fails(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
+    async def test_a_lasting_problem_fails(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
         registry.add("app", "latest", two_layers())
         registry.fault = lambda request, _seen: web.Response(status=500) if "/blobs/" in request.path else None
         with pytest.raises(Upstream, match="500"):

@@ -95,7 +95,7 @@ async def test_crun_does_not_hear_who_root_is_outside(tmp_path: Path) -> None:
         assert linux["namespaces"] == built["linux"]["namespaces"]
 
 
-def test_a_wished_mount_replaces_the_default_at_its_place() -> None:
+def test_a_requested_mount_replaces_the_default_at_its_place() -> None:
     built = build(mounts=[spec.Mount("/dev/shm", type="tmpfs", options=("size=1m",))])
     assert mount_at(built, "/dev/shm")["options"] == ["size=1m"]
 

@@ -270,7 +270,7 @@ async def test_reconcile_unmounts_what_nobody_uses(records: Records, tmp_path: P
     await store.close()
 
 
-async def test_anonymous_volumes_of_an_earlier_engine_are_told_by_their_records(
+async def test_anonymous_volumes_of_an_earlier_engine_are_reported_by_their_records(
     records: Records, store: VolumeStore, tmp_path: Path
 ) -> None:
     """They were made without the label that tells them today."""

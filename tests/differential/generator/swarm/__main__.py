@@ -20,11 +20,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.differential.compare import Difference
-from tests.differential.generator.cutting import cut
-from tests.differential.generator.duel import kind
+from tests.differential.generator.runner import kind
 from tests.differential.generator.sequence import Sequence
+from tests.differential.generator.shrink import cut
 from tests.differential.generator.swarm.draw import alone, generate
-from tests.differential.generator.swarm.duel import Duel, present, swarms
+from tests.differential.generator.swarm.runner import Runner, present, swarms
 
 
 class Search:
@@ -42,7 +42,7 @@ class Search:
         """Begin no further sequence."""
         self._end = 0.0
 
-    def play_all(self, both: Duel, seeds: Iterable[int], width: int) -> None:
+    def play_all(self, both: Runner, seeds: Iterable[int], width: int) -> None:
         """So many at a time, until there are no more or the time is over."""
         waiting = iter(seeds)
 
@@ -58,7 +58,7 @@ class Search:
             for each in [pool.submit(work) for _ in range(width)]:
                 each.result()
 
-    def play(self, both: Duel, seed: int) -> None:
+    def play(self, both: Runner, seed: int) -> None:
         """One sequence; prints what no other has shown."""
         sequence, tag = generate(seed), f"gen{seed}"
         try:
@@ -72,7 +72,7 @@ class Search:
         except Exception:  # noqa: BLE001 - the others play on
             traceback.print_exc()
 
-    def _tell(self, both: Duel, seed: int, sequence: Sequence, new: dict[str, Difference]) -> None:
+    def _tell(self, both: Runner, seed: int, sequence: Sequence, new: dict[str, Difference]) -> None:
         def shows(part: Sequence) -> bool:
             return any(kind(each) in new for each in both.once(part, f"gen{seed}"))
 
@@ -104,7 +104,7 @@ def main(argv: list[str]) -> int:
     signal.signal(signal.SIGINT, lambda *_: search.call_off())
     with TemporaryDirectory(prefix="differ-") as scratch, contextlib.ExitStack() as stack:
 
-        def pair(number: int) -> Duel:
+        def pair(number: int) -> Runner:
             if chosen.sockets:
                 return present(chosen.sockets[2 * number :][:2], Path(scratch) / str(number))
             return stack.enter_context(swarms(f"{chosen.name}{number}"))

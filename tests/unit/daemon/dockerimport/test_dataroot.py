@@ -66,7 +66,7 @@ def test_what_does_not_come_over_has_a_reason(tmp_path: Path) -> None:
     assert not any(each.damaged for each in left)
 
 
-def test_damaged_records_and_odd_names_are_told_and_the_rest_is_read(tmp_path: Path) -> None:
+def test_damaged_records_and_odd_names_are_reported_and_the_rest_is_read(tmp_path: Path) -> None:
     image = docker.image(tmp_path, ["app:1"])
     docker.write(tmp_path / "image/overlay2/imagedb/content/sha256/short", b"{}")
     docker.container(tmp_path, "whole", image)
@@ -123,7 +123,7 @@ def test_images_and_layers_of_containerd_are_read(tmp_path: Path, index: bool) -
     assert container.upper == tmp_path / "containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/300/fs"
 
 
-def test_damage_in_containerd_is_told(tmp_path: Path) -> None:
+def test_damage_in_containerd_is_reported(tmp_path: Path) -> None:
     docker.contained_image(tmp_path / "containerd", "docker.io/library/app:1")
     for blob in tmp_path.glob("containerd/io.containerd.content.v1.content/blobs/sha256/*"):
         blob.unlink()

@@ -1,0 +1,1 @@
+"""The accepted differences from dockerd in a swarm, each with its reason."""

@@ -1,0 +1,241 @@
+"""Moments at which the two swarms treat a service differently on purpose, each with its reason. Pure.
+
+Such a moment shows in many places later. So it is recognised by what a command did in both swarms, and excuses later
+differences of this service alone.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from tests.differential.compare import Difference
+from tests.differential.generator.known_differences.entry import KnownDifference
+from tests.differential.generator.swarm.known_differences.values import unlisted
+from tests.differential.generator.swarm.settling import BUSY, Rows
+
+Snapshot = tuple[Rows, Rows]
+"""The services of a sequence and their tasks, at rest."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """What a command did to a service in one swarm."""
+
+    before: dict[str, Any]
+    after: dict[str, Any]
+    old: Rows
+    """The tasks that were there before, in their present state."""
+    new: Rows
+
+    @property
+    def slots(self) -> int:
+        """So many slots got new tasks."""
+        return len(_slots(self.new))
+
+    @property
+    def failed(self) -> int:
+        """So many new tasks have ended without an order."""
+        return sum(task["Status"]["State"] in ("failed", "rejected", "complete") for task in self.new)
+
+    @property
+    def starts_first(self) -> bool:
+        """Whether the update, or its rollback, may have the order `start-first`."""
+        specs = self.before["Spec"], self.after["Spec"], self.after.get("PreviousSpec") or {}
+        configs = (spec.get(key) or {} for spec in specs for key in ("UpdateConfig", "RollbackConfig"))
+        return any(each.get("Order") == "start-first" for each in configs)
+
+    @property
+    def state(self) -> str:
+        return _state(self.after)
+
+    def changed(self, *path: str) -> bool:
+        """Whether this part of the spec is another now."""
+        old, new = self.before["Spec"], self.after["Spec"]
+        for key in path:
+            old, new = (old or {}).get(key), (new or {}).get(key)
+        return bool(old != new)
+
+
+@dataclass(frozen=True)
+class Divergence:
+    """`seen` is given shoald's change and dockerd's. `follows` has the reason, and the places that may differ then."""
+
+    seen: Callable[[Change, Change], bool]
+    follows: KnownDifference
+
+
+def _state(service: dict[str, Any]) -> str:
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
+
+
+def _same_spec_again(ours: Change, theirs: Change) -> bool:
+    forgotten = [each.after.get("PreviousSpec") == each.after["Spec"] for each in (ours, theirs)]
+    return _state(ours.before) in BUSY and not ours.changed() and forgotten == [False, True]
+
+
+def _failure_noticed_later(ours: Change, theirs: Change) -> bool:
+    if ours.state != theirs.state or not ours.slots:
+        return False
+    if ours.state.startswith("rollback") and not ours.changed():  # the update went back by itself
+        return len(ours.new) < len(theirs.new)
+    return ours.state in ("paused", "rollback_paused") and ours.slots < theirs.slots
+
+
+def _ports_beside_placement(ours: Change, theirs: Change) -> bool:
+    both = theirs.changed("EndpointSpec") and theirs.changed("TaskTemplate", "Placement")
+    return both and ours.slots > 0 and not theirs.slots
+
+
+def _nothing_new_in_tasks(ours: Change, theirs: Change) -> bool:
+    return theirs.changed("TaskTemplate") and _replaced_by_dockerd_alone(ours, theirs)
+
+
+def _mesh_alone(ours: Change, theirs: Change) -> bool:
+    own = [[port for port in _ports(each) if port.get("PublishMode") == "host"] for each in (ours.before, ours.after)]
+    same = own[0] == own[1] and bool(_wanted(ours.old))
+    return theirs.changed("EndpointSpec") and same and _replaced_by_dockerd_alone(ours, theirs)
+
+
+def _ports(service: dict[str, Any]) -> Rows:
+    return (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
+
+
+def _replaced_by_dockerd_alone(ours: Change, theirs: Change) -> bool:
+    """Although the template of the tasks means the same as before."""
+    old, new = (_bare(each["Spec"].get("TaskTemplate")) for each in (theirs.before, theirs.after))
+    return old == new and theirs.slots > 0 and not ours.slots
+
+
+def _waits_for_nobody(ours: Change, theirs: Change) -> bool:
+    def held(tasks: Rows) -> set[int]:
+        return _slots(_wanted(tasks, "ready")) & _slots(filter(unlisted, tasks))
+
+    return bool(held(theirs.old + theirs.new)) and not held(ours.old + ours.new)
+
+
+def _unproven(ours: Change, theirs: Change) -> bool:
+    return ours.starts_first and ours.failed > 0 and len(_wanted(ours.old)) > len(_wanted(theirs.old))
+
+
+def _job_without_end(ours: Change, theirs: Change) -> bool:
+    failures = [sum(task["Status"]["State"] in ("failed", "rejected") for task in each.new) for each in (ours, theirs)]
+    return "JobStatus" in ours.after and 0 < failures[0] < failures[1]
+
+
+def _back_to_what_fails(ours: Change, theirs: Change) -> bool:
+    return (ours.state, theirs.state) == ("rollback_paused", "rollback_completed") and not _wanted(
+        theirs.old + theirs.new
+    )
+
+
+def _wanted(tasks: Rows, state: str = "running") -> Rows:
+    return [task for task in tasks if task["DesiredState"] == state]
+
+
+def _bare(value: Any) -> Any:
+    """Without fields that are empty or 0: the docker CLI writes some of these out."""
+    if not isinstance(value, dict):
+        return value
+    return {key: inner for key, each in value.items() if (inner := _bare(each))}
+
+
+_OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
+"""All but specs and the responses to changes."""
+_STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
+GOES_ON = KnownDifference(_OF_TASKS, "a command goes on from tasks that differ on purpose")
+"""For a service that was `apart` before a command `moved` it."""
+DIVERGENCES = (
+    Divergence(
+        _same_spec_again,
+        KnownDifference(
+            rf"{_OF_TASKS}|(end\.json/services|service inspect\.json)/.*",
+            "the same spec again leaves an update as it is; dockerd forgets the version before",
+        ),
+    ),
+    Divergence(
+        _failure_noticed_later,
+        KnownDifference(
+            _OF_TASKS, "a failing update ends before its next task; dockerd may begin more before it has noticed"
+        ),
+    ),
+    Divergence(
+        _nothing_new_in_tasks, KnownDifference(_OF_TASKS, "an update that changes nothing in a task replaces none")
+    ),
+    Divergence(
+        _mesh_alone, KnownDifference(_OF_TASKS, "tasks stay when only the routing mesh or the endpoint's mode changes")
+    ),
+    Divergence(
+        _unproven,
+        KnownDifference(_OF_TASKS, "with start-first, what serves stays until the new task has proven itself"),
+    ),
+    Divergence(
+        _job_without_end,
+        KnownDifference(
+            _OF_TASKS, "a job gives up after as many failures as its policy allows; dockerd goes on without end"
+        ),
+    ),
+    Divergence(
+        _waits_for_nobody,
+        KnownDifference(
+            _OF_TASKS, "no task waits for the end of another that never had a node; dockerd's does, for a minute"
+        ),
+    ),
+    Divergence(
+        _back_to_what_fails,
+        KnownDifference(_OF_TASKS, "a rollback of a service whose tasks have all given up is watched, too"),
+    ),
+    Divergence(
+        _ports_beside_placement,
+        KnownDifference(_OF_TASKS, "new ports are served; dockerd keeps the old tasks if their placement changes, too"),
+    ),
+)
+
+
+def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> Iterator[tuple[str, KnownDifference]]:
+    """The names of services that a command has parted, with the entries. Of each swarm: before and after."""
+    others = _changes(*theirs)
+    for name, change in _changes(*ours).items():
+        yield from ((name, each.follows) for each in DIVERGENCES if name in others and each.seen(change, others[name]))
+
+
+def moved(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
+    """The names of services that a command has given new tasks or another spec, in either swarm."""
+    return {
+        name for each in (ours, theirs) for name, change in _changes(*each).items() if change.new or change.changed()
+    }
+
+
+def apart(service: str, found: Iterable[Difference], listed: Callable[[Difference], object]) -> bool:
+    """Whether the service has other tasks in each swarm, or another state of its update, for listed reasons alone.
+    Other words for the same state don't count."""
+    own = [each for each in found if _names(each, service)]
+    return any(_STANDING.fullmatch(each.place) for each in own) and all(map(listed, own))
+
+
+def _names(found: Difference, service: str) -> bool:
+    """Whether the difference is of this service. A response of the DNS to an alias names the service in its value."""
+    answers = f" {found.shoald} {found.dockerd}" if "/dns/" in found.place else ""
+    return bool(re.search(rf"[/.<]{re.escape(service)}\b", found.place + answers))
+
+
+def follows(found: Difference, service: str, entry: KnownDifference) -> bool:
+    """Whether the difference may follow from the parting of a service. Texts of lists may not name their services."""
+    return entry.covers(found) and (_names(found, service) or not found.place.startswith("end."))
+
+
+def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
+    services, known = {each["ID"]: each for each in before[0]}, {task["ID"] for task in before[1]}
+
+    def change(service: dict[str, Any]) -> Change:
+        tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
+        new = [task for task in tasks if task["ID"] not in known]
+        return Change(services[service["ID"]], service, [task for task in tasks if task["ID"] in known], new)
+
+    return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
+
+
+def _slots(tasks: Iterable[dict[str, Any]]) -> set[int]:
+    return {task.get("Slot", 0) for task in tasks}

@@ -1,0 +1,252 @@
+"""Plays sequences on two swarms of a node each, and says what they differ in."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from lab.lab import Lab, running
+from lab.state import Engine as Kind
+from tests.differential import compare
+from tests.differential.compare import Difference, Outcome
+from tests.differential.engines import NEWEST
+from tests.differential.generator import sequence as drawn
+from tests.differential.generator.known_differences.commands import KnownDifference
+from tests.differential.generator.runner import SHORT_LIVED, TRIES, every_time
+from tests.differential.generator.swarm import settling
+from tests.differential.generator.swarm.draw import alone
+from tests.differential.generator.swarm.known_differences import divergences
+from tests.differential.generator.swarm.known_differences.divergences import Snapshot
+from tests.differential.generator.swarm.known_differences.values import meant
+from tests.differential.generator.swarm.poller import Poller, pause
+from tests.differential.generator.swarm.snapshot import Surveyor, progress
+from tests.differential.run import Engine, run_step
+
+SETTLED_S = 90.0
+CALM_S = 1.0
+"""A swarm in which nothing has happened for this time has come to rest, whatever it still lacks."""
+STUCK_S = 20.0
+"""An update that is only watched is silent for half of this time. After all of it nothing more will come: its next task
+has no node, or it is one of dockerd's rollbacks that never end."""
+LOOK_S = 0.5
+_ACCIDENT = "Pool overlaps with other one on this address space"
+"""dockerd's node refuses a new network in the place of another one that it has not left yet."""
+_IDENTITY = re.compile(r"^(?=[a-z]*[0-9])(?:[0-9a-z]{12}|[0-9a-z]{25})(?=\s|$)", re.MULTILINE)
+"""The first column of a list."""
+_SLOT = re.compile(r"(?<=\w)\.\d+(?= )")
+_BROKEN_OFF = re.compile(r"^failed to (create|update) service ", re.MULTILINE)
+"""Of a stack's deployment."""
+_LOOKS = {"ls", "ps", "inspect", "services", "logs"}
+_SHOWN = (
+    ("service inspect", r"end\.json/services/.*"),
+    (r"(service|stack|node) ps", r"end\.json/(waited|tasks/[^/]*(/\d+/(State|wanted|Err|ports/Ports))?)"),
+    (r"ps|service logs", r"end\.json/(waited|tasks/[^/]*(/\d+/(State|wanted))?)"),
+    (r"service ls|stack services", r"end\.json/tasks/[^/]*(/\d+/(State|wanted))?"),
+)
+"""Commands, and the places of a survey that these commands show."""
+
+
+@dataclass(frozen=True)
+class Played:
+    """What a command, or the last look, came to on one swarm."""
+
+    outcome: Outcome
+    around: tuple[Snapshot, Snapshot]
+    """The sequence's services and tasks before and after."""
+
+
+@dataclass(frozen=True)
+class Runner:
+    """Two swarms. Sequences of different tags may play at the same time."""
+
+    dockerd: Engine
+    shoald: Engine
+    boards: dict[Engine, Poller]
+
+    def play(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
+        """What is not meant, and shows each time. Some things go by chance in both: the CLI sorts a service's networks
+        by their identities."""
+        return every_time(lambda: self.once(sequence, tag))
+
+    def once(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
+        """As `play`, with what differed by chance."""
+        for _ in range(TRIES):
+            with ThreadPoolExecutor(2) as pool:
+                theirs, ours = pool.map(lambda engine: self._run(sequence, engine, tag), (self.dockerd, self.shoald))
+            if _ACCIDENT not in theirs[-1].outcome.out:
+                break
+        names = [" ".join(command.verb[:2]) for command in sequence]
+        told = "\n".join(map(str, sequence))
+        return list(_differences([*names, "end"], ours, theirs, told))
+
+    def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[Played]:
+        directory = engine.scratch / tag
+        directory.mkdir(parents=True)
+        places = {str(directory): "<dir>", str(engine.socket): "<socket>"}
+        environment = engine.environment(tag, directory) | SHORT_LIVED
+        surveyor = Surveyor(engine, tag)
+        board = self.boards[engine]
+
+        def run(text: str) -> Outcome:
+            return run_step(text, directory, environment, places)
+
+        played: list[Played] = []
+        now: Snapshot = [], []
+        try:
+            for command in sequence:
+                outcome = run(str(command))
+                # The CLI goes through a stack's services as its own map happens to be walked.
+                # Lines of several tasks, and tasks of one moment, have no order.
+                mixed = command.verb[0] in ("stack", "ps") or {"logs", "ps"} & {*command.verb}
+                text = _IDENTITY.sub("<swarm-id>", outcome.out)
+                if "ps" in command.verb and command.verb[0] in ("service", "stack"):
+                    text = _SLOT.sub(".(slot)", text)  # which slot an update begins with is chance
+                lines = sorted(text.splitlines()) if mixed else [text]
+                if _BROKEN_OFF.search(outcome.err):
+                    lines.append("(broken off)")
+                before = now
+                if not _LOOKS & {*command.verb}:
+                    _settle(board, tag)
+                    now = _stop(board, surveyor, tag)
+                played.append(Played(replace(outcome, out="\n".join(lines)), (before, now)))
+                if command.verb == ("stack", "rm") and not outcome.code:
+                    _leave(surveyor, f"{tag}-k_")
+            _stop(board, surveyor, tag)
+            played.append(Played(surveyor.survey(run), (now, now)))
+        finally:
+            if alone(sequence):
+                run("docker node update --availability active m1")
+            _clear(surveyor)
+            shutil.rmtree(directory, ignore_errors=True)
+        return played
+
+
+def _differences(names: list[str], ours: list[Played], theirs: list[Played], sequence: str) -> Iterator[Difference]:
+    """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
+    parted: list[tuple[str, KnownDifference]] = []
+    for name, left, right in zip(names, ours, theirs, strict=True):
+        found = _between(name, left.outcome, right.outcome)
+        found = [each for each in found if not any(divergences.follows(each, *parting) for parting in parted)]
+        if found and _shows_what_is_meant(name, left.around[1], right.around[1], sequence):
+            continue
+        parted += divergences.parted(left.around, right.around)
+        parted += _going_on(left, right, sequence)
+        entries = {each: meant(each, sequence) for each in found}
+        if any(each is not None and each.ends for each in entries.values()):
+            return
+        new = [each for each, entry in entries.items() if entry is None]
+        yield from new
+        if any(".json" not in each.place for each in new):
+            return
+
+
+def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str, KnownDifference]]:
+    """The services that a command has changed while their tasks differed in listed ways."""
+    found = _between("end", progress(*ours.around[0]), progress(*theirs.around[0]))
+    for service in divergences.moved(ours.around, theirs.around):
+        if divergences.apart(service, found, lambda each: meant(each, sequence)):
+            yield service, divergences.GOES_ON
+
+
+def _between(name: str, ours: Outcome, theirs: Outcome) -> list[Difference]:
+    return [replace(each, place=name + each.place[1:]) for each in compare.differences(0, ours, theirs)]
+
+
+def _shows_what_is_meant(command: str, ours: Snapshot, theirs: Snapshot, sequence: str) -> bool:
+    """Whether a command shows updates or tasks, and these differ at this moment, in listed ways alone."""
+    shown = next((place for commands, place in _SHOWN if re.fullmatch(commands, command)), None)
+    if shown is None:
+        return False
+    found = [each for each in _between("end", progress(*ours), progress(*theirs)) if re.fullmatch(shown, each.place)]
+    return bool(found) and all(meant(each, sequence) for each in found)
+
+
+def _settle(board: Poller, tag: str) -> None:
+    """Wait until the swarm has done what it was asked for."""
+    end, state, since = time.monotonic() + SETTLED_S, "", 0.0
+    while (now := time.monotonic()) < end:
+        services, tasks = board.read(tag)
+        if (fresh := settling.state(services, tasks)) != state:
+            state, since = fresh, now
+        elif settling.restless(services, tasks):
+            if now - since > STUCK_S:
+                return
+        elif now - since > CALM_S or settling.complete(services, tasks):
+            return
+        pause(LOOK_S)
+
+
+def _stop(board: Poller, surveyor: Surveyor, tag: str) -> Snapshot:
+    """Wait for the end of containers whose task is over: dockerd forgets a task before its container has stopped."""
+    end = time.monotonic() + SETTLED_S
+    while True:
+        services, tasks = board.read(tag)
+        if not settling.lingering(services, tasks, surveyor.containers()) or time.monotonic() > end:
+            return services, tasks
+        pause(LOOK_S)
+
+
+def _leave(surveyor: Surveyor, stack: str) -> None:
+    """Wait until the node has left the networks of a removed stack: dockerd lists them until then, and the next
+    deployment takes them for its own."""
+    end = time.monotonic() + STUCK_S
+    while time.monotonic() < end:
+        if not any(
+            each["Name"].startswith(stack) for each in surveyor.rows("networks", lambda each: str(each["Name"]))
+        ):
+            return
+        pause(LOOK_S)
+
+
+def _clear(surveyor: Surveyor) -> None:
+    end = time.monotonic() + SETTLED_S
+    while True:
+        surveyor.clear()
+        if surveyor.clean() or time.monotonic() > end:
+            return
+        pause(LOOK_S)
+
+
+@contextlib.contextmanager
+def swarms(name: str) -> Iterator[Runner]:
+    """Both engines as swarms, for the time of a `with` block. No registry is there, and none is asked."""
+    with contextlib.ExitStack() as stack:
+        scratch = Path(stack.enter_context(TemporaryDirectory(prefix="differ-")))
+        kinds: tuple[Kind, Kind] = (NEWEST.judge, "shoald")
+
+        def up(kind: Kind) -> Engine:
+            lab = stack.enter_context(running(f"{name}-{kind[0]}", engine=kind, registry=False))
+            lab.stop("m1")
+            # Names that nobody knows are refused at once: nothing listens there.
+            lab.run("m1", "sh", "-c", "echo nameserver 127.0.0.1 >/etc/resolv.conf")
+            lab.start("m1", env={"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"})
+            return _begun(lab, scratch / kind, judge=kind == NEWEST.judge)
+
+        with ThreadPoolExecutor(2) as pool:
+            theirs, ours = pool.map(up, kinds)
+        yield _duel(theirs, ours)
+
+
+def present(sockets: Sequence[Path], scratch: Path) -> Runner:
+    """Two swarms of a node each that run already, with the images: dockerd's, and shoald's."""
+    theirs, ours = (
+        NEWEST.engine(socket, scratch / str(number), judge=not number) for number, socket in enumerate(sockets)
+    )
+    return _duel(theirs, ours)
+
+
+def _duel(dockerd: Engine, shoald: Engine) -> Runner:
+    return Runner(dockerd, shoald, {engine: Poller(Surveyor(engine, "").get) for engine in (dockerd, shoald)})
+
+
+def _begun(lab: Lab, scratch: Path, *, judge: bool) -> Engine:
+    engine = NEWEST.engine(lab.socket("m1"), scratch, judge=judge)
+    lab.docker("m1", "swarm", "init", "--advertise-addr", lab.host("m1").address)
+    return engine

@@ -1,0 +1,14 @@
+"""API 1.44: every scenario comes to the same on shoald and on dockerd 26, but for the differences that are meant."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.differential.conftest import Oracle, each_of
+from tests.differential.engines import TODAY as AGE
+from tests.differential.scenario import Scenario
+
+
+@pytest.mark.parametrize("scenario", each_of(AGE))
+def test_scenario(scenario: Scenario, judge: Oracle) -> None:
+    judge(scenario)

@@ -1,0 +1,64 @@
+"""The API over TLS, as `docker context` and remote clients use it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.paths import base_environment, newer
+from tests.integration.shoald import NEWEST, Api, running
+from tests.unit.authority import Authority
+
+pytestmark = pytest.mark.root
+PORT = 2376
+
+
+class Remote:
+    """The docker CLI of today, in the daemon's network, with a client's certificate or without."""
+
+    def __init__(self, api: Api, directory: Path) -> None:
+        self._enter = ["nsenter", "-t", str(api.pid), "-n"]
+        self._directory = directory
+
+    def run(self, *args: str, data: bytes = b"", certified: bool = True) -> subprocess.CompletedProcess[bytes]:
+        files = ["--tlscacert", str(self._directory / "ca.pem")]
+        if certified:
+            files += ["--tlscert", str(self._directory / "client.pem"), "--tlskey", str(self._directory / "client.key")]
+        command = [str(newer("docker")), "-H", f"tcp://localhost:{PORT}", "--tlsverify", *files, *args]
+        environment = {k: v for k, v in base_environment().items() if k != "DOCKER_API_VERSION"}
+        return subprocess.run([*self._enter, *command], input=data, capture_output=True, env=environment, timeout=60)
+
+
+@pytest.fixture(scope="module")
+def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Remote]:
+    directory = tmp_path_factory.mktemp("tls")
+    authority = Authority.make()
+    authority.write(directory / "ca.pem")
+    for who in ("localhost", "client"):
+        authority.issue(who, directory / f"{who}.pem", directory / f"{who}.key")
+    files = {"--tlscacert": "ca.pem", "--tlscert": "localhost.pem", "--tlskey": "localhost.key"}
+    flags = [word for flag, name in files.items() for word in (flag, str(directory / name))]
+    with running("-H", f"tcp://localhost:{PORT}", "--tlsverify", *flags) as api:
+        yield Remote(api, directory)
+
+
+def test_a_client_with_a_certificate_is_served_and_no_other(remote: Remote) -> None:
+    assert remote.run("version", "--format", "{{.Server.APIVersion}}").stdout.decode().strip() == NEWEST
+    refused = remote.run("version", certified=False)
+    assert refused.returncode != 0
+    assert b"certificate" in refused.stderr
+
+
+def test_the_end_of_input_is_reported_and_output_goes_on(remote: Remote) -> None:
+    data = os.urandom(3_000_000)
+    script = "cat >/data; echo got all; sha256sum /data"
+    done = remote.run("run", "--rm", "-i", "busybox", "sh", "-c", script, data=data)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.split() == [b"got", b"all", hashlib.sha256(data).hexdigest().encode(), b"/data"]
+    back = remote.run("run", "--rm", "-i", "busybox", "cat", data=data)
+    assert back.stdout == data

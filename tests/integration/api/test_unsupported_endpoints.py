@@ -1,0 +1,21 @@
+"""What clients of today may ask for in vain says so, by name."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.integration.shoald import Api
+
+pytestmark = pytest.mark.root
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "words"),
+    [
+        ("GET", "/containers/one/checkpoints", "checkpoints"),
+        ("DELETE", "/containers/one/checkpoints/two", "checkpoints"),
+    ],
+)
+def test_it_is_refused_by_name(v1_44: Api, method: str, path: str, words: str) -> None:
+    answer = v1_44(method, path)
+    assert (answer.status, words in answer.message) == (501, True), answer.message

@@ -1,0 +1,34 @@
+"""dockerode, the SDK of programs in JavaScript. It names no version in its paths."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lab.paths import TOOLS
+from tests.integration.shoald import Api
+
+pytestmark = pytest.mark.root
+PROGRAM = Path(__file__).parents[1] / "dockerode/use.js"
+
+
+def play(api: Api, scene: str) -> None:
+    done = subprocess.run(
+        [TOOLS / "node/bin/node", PROGRAM, scene],
+        env={"DOCKER_HOST": f"unix://{api.path}"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert (done.returncode, done.stderr) == (0, ""), done.stderr
+
+
+@pytest.mark.parametrize("scene", ["containers", "streams", "things"])
+def test_dockerode(v1_44: Api, scene: str) -> None:
+    play(v1_44, scene)
+
+
+def test_dockerode_and_images(images: Api) -> None:
+    play(images, "images")

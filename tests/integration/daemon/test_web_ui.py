@@ -1,0 +1,377 @@
+"""The web UI of one host, in a browser."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import subprocess
+import sys
+from base64 import b64encode
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from lab.paths import tool
+from tests.browser import Browser, Tab, compute, shown
+from tests.integration.shoald import Api, running
+from tests.support.doctor import doctor
+from tests.support.web_ui import VISIT, key_link
+from tests.unit.authority import Authority
+
+pytestmark = pytest.mark.root
+PORT = 9400
+HARM = "<img src=x onerror='window.harmed = 1'><script>window.harmed = 1</script>"
+
+
+@pytest.fixture(scope="module")
+def page_api() -> Iterator[Api]:
+    with running("--ui", f"127.0.0.1:{PORT}") as found:
+        yield found.at("1.44")
+
+
+@pytest_asyncio.fixture
+async def browser() -> AsyncIterator[Browser]:
+    async with Browser() as found:
+        yield found
+
+
+async def unharmed(tab: Tab) -> None:
+    assert await tab.run("window.harmed") is None
+    assert not tab.complaints
+
+
+async def test_containers_of_a_host(page_api: Api, browser: Browser) -> None:
+    page_api.run("web", "sh", "-c", f'echo "{HARM}"; sleep 1000', Labels={"note": HARM})
+    page_api.run("spent", "false")
+    page_api.ok("POST", "/containers/spent/wait")
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("1 container failed")
+        version = page_api.ok("GET", "/version")
+        await tab.until_text(f"Shoal {version['Version']}, commit {version['GitCommit'] or 'unknown'}")
+        await tab.click("a", "web")
+        await tab.until_text("note=<img")
+        await tab.until("document.querySelector('.log')?.innerText.includes('<script>')")
+        await tab.until_text("Memory")
+        await compute(tab)
+
+        await tab.click("nav a", "This host")
+        await tab.click("section[aria-label=Containers] button", "Remove unused")
+        await tab.until("document.querySelector('dialog')?.innerText.includes('1 container would be removed')")
+        assert "spent" in await tab.run("document.querySelector('dialog').innerText")
+        await tab.click("dialog button", "Remove")
+        await tab.until("!document.querySelector('section[aria-label=Containers]').innerText.includes('spent')")
+        assert [each["Names"] for each in page_api.ok("GET", "/containers/json", all=1)] == [["/web"]]
+        page_api.ok("POST", "/networks/create", {"Name": "empty"})
+        await tab.click("section[aria-label=Networks] button", "Remove unused")
+        await tab.until("document.querySelector('dialog')?.innerText.includes('1 network would be removed')")
+        await tab.click("dialog button", "Cancel")
+        assert page_api.ok("GET", "/networks/empty")
+        await unharmed(tab)
+
+
+TYPED = """import(new URL("forms.js", document.querySelector("script[src]").src).href).then(({ present }) => {
+  const fields = ["early", "late", "never"].map(() => document.createElement("input"));
+  const [early, late, never] = fields;
+  early.value = "typed";
+  fields.forEach((field) => present(field, "old"));
+  late.value = "typed";
+  fields.forEach((field) => present(field, "new"));
+  return fields.map((field) => field.value);
+})"""
+
+
+async def test_news_replace_nothing_that_was_typed(page_api: Api, browser: Browser) -> None:
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("Containers")
+        assert await tab.run(TYPED) == ["typed", "typed", "new"]
+
+
+@pytest.mark.parametrize("broken", ["page/chart.js", "page/style.css", "session"])
+async def test_a_page_whose_parts_did_not_arrive_is_loaded_again(page_api: Api, browser: Browser, broken: str) -> None:
+    with shown(page_api.path) as link:
+        tab = await browser.open("about:blank")
+        await tab.call("Network.enable")
+        await tab.call("Network.setBlockedURLs", urls=[f"*/{broken}"])
+        await tab.call("Page.navigate", url=link)
+        await tab.until_text("Loading…")
+        await tab.call("Network.setBlockedURLs", urls=[])
+        await tab.until_text("Containers")
+        await tab.until(
+            "[...document.querySelectorAll('header')].some((it) => getComputedStyle(it).display === 'flex')"
+        )
+
+
+async def test_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> None:
+    page_api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+    template = {"ContainerSpec": {"Image": "busybox", "Args": ["sleep", "1000"], "StopGracePeriod": 1}}
+    spec = {"Name": "shop", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 1}}, "Labels": {"note": HARM}}
+    page_api.ok("POST", "/services/create", spec)
+
+    def replicas() -> int:
+        return int(page_api.ok("GET", "/services/shop")["Spec"]["Mode"]["Replicated"]["Replicas"])
+
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("All is well")
+        await tab.click("a", "shop")
+        await tab.until_text("1 of 1 tasks run")
+        await tab.fill("input[type=number]", "3")
+        await tab.click("button", "Scale")
+        await tab.until_text("3 of 3 tasks run")
+        assert replicas() == 3
+        await tab.click("button", "Roll back")
+        await tab.until_text("1 of 1 tasks run")
+        assert replicas() == 1
+        await tab.click("table a", "shop.1")
+        await tab.until_text("Memory")
+        await compute(tab)
+        await unharmed(tab)
+
+
+async def test_all_of_it_by_keyboard(page_api: Api, browser: Browser) -> None:
+    """Goes on with the service of the test before."""
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("All is well")
+        await tab.tab_to("shop")
+        await tab.press("Enter")
+        await tab.until_text("1 of 1 tasks run")
+        await tab.tab_to("To the content")
+        await tab.press("Enter")
+        assert await tab.run("document.activeElement.id") == "content"
+        await tab.until_text("1 of 1 tasks run")  # still the same view
+        await tab.tab_to("Tasks")
+        await tab.type("2")  # what is there is selected, and replaced
+        await tab.press("Enter")
+        await tab.until_text("2 of 2 tasks run")
+        await tab.tab_to("shop.2")
+        await tab.press("Enter")
+        await tab.until_text("Memory")
+        await tab.tab_to("Open a terminal")
+        await tab.press("Enter")
+        await tab.until("document.querySelector('.screen')?.innerText.includes('#')")
+        await tab.press("Tab")  # the shell's
+        assert await tab.run("document.activeElement.className") == "keys"
+        await tab.press("Tab", shift=True)
+        await tab.tab_to("Log")  # what comes after it can be reached, too
+        await tab.tab_to("This host")
+        await tab.press("Enter")
+        await tab.until_text("Volumes")
+        await tab.tab_to("Remove unused volumes")
+        await tab.press("Enter")
+        await tab.until("document.querySelector('dialog')?.open")
+        await tab.press("Escape")
+        await tab.until("!document.querySelector('dialog')")
+        await tab.until("document.activeElement.ariaLabel?.includes('Remove unused volumes')")
+        await unharmed(tab)
+
+
+async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: Browser) -> None:
+    container = {"Image": "busybox", "Args": ["sleep", "1000"], "StopGracePeriod": 1}
+    labels = {"shoal.scale": "2-3 cpu=60%", "shoal.canary": "1"}
+    spec = {"Name": "busy", "TaskTemplate": {"ContainerSpec": container}, "Mode": {"Replicated": {"Replicas": 1}}}
+    page_api.ok("POST", "/services/create", spec | {"Labels": labels})
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("All is well")
+        await tab.click("a", "busy")
+        await tab.until_text("from 1 to 2 tasks at")
+        await tab.until_text("2 to 3 tasks are allowed")
+        await tab.until_text("2 of 2 tasks run")
+        now = page_api.ok("GET", "/services/busy")
+        now["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["V=2"]
+        page_api.ok("POST", f"/services/{now['ID']}/update", now["Spec"], version=now["Version"]["Index"])
+        await tab.until_text("canary: 1 of 2 tasks are new")
+        page_api.ok("DELETE", "/services/busy")
+        await unharmed(tab)
+
+
+async def test_page_doctor_and_api_tell_the_same_problem(page_api: Api, browser: Browser) -> None:
+    container = {"Image": "busybox", "Args": ["sh", "-c", "exit 3"]}
+    template = {"ContainerSpec": container, "RestartPolicy": {"Delay": 100_000_000}}
+    spec = {"Name": "broken", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 1}}}
+    page_api.ok("POST", "/services/create", spec)
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("broken exits with 3", timeout_s=30)
+        (found,) = page_api.ok("GET", "/swarm/troubles")
+        assert (found["About"], found["Name"]) == ("tasks", "broken")
+        status, told = doctor(page_api)
+        assert (status, len(told["tasks"])) == (1, 1)
+        assert told["tasks"][0].startswith("fault: broken exits with 3")
+        page_api.ok("DELETE", "/services/broken")
+        await tab.until_text("All is well")
+        assert page_api.ok("GET", "/swarm/troubles") == []
+
+
+SHOP = """version: "3.8"
+services:
+  web:
+    image: busybox
+    command: sleep 1000
+    stop_grace_period: 1s
+    deploy: {replicas: 2}
+"""
+
+
+async def test_a_stack_is_deployed_changed_and_removed(
+    page_api: Api, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{tool('docker').parent}:{os.environ['PATH']}")
+
+    def replicas() -> dict[str, int]:
+        found = page_api.ok("GET", "/services", filters='{"label":["com.docker.stack.namespace=store"]}')
+        return {each["Spec"]["Name"]: each["Spec"]["Mode"]["Replicated"]["Replicas"] for each in found}
+
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.click("a", "Deploy a stack…")
+        await tab.until("document.querySelector('textarea')?.value.includes('services:')")
+        await tab.fill("form.stack input", "store")
+        await tab.fill("textarea", SHOP + "    colour: red\n")
+        await tab.click("button", "Deploy")
+        await tab.until_text("colour")  # the CLI's complaint
+        tab.complaints.clear()  # the browser notes the refusal, too
+        await tab.fill("textarea", SHOP)
+        await tab.click("button", "See what would change")
+        await tab.until_text("service store_web would be made")
+        assert replicas() == {}
+        await tab.click("button", "Deploy")
+        await tab.until_text("Remove the stack")
+        assert replicas() == {"store_web": 2}
+
+        await tab.until("document.querySelector('textarea')?.value.includes('replicas: 2')")
+        await tab.fill("textarea", SHOP.replace("replicas: 2", "replicas: 1"))
+        await tab.click("button", "See what would change")
+        await tab.until_text("Replicas: 2 -> 1")
+        await tab.click("button", "Deploy")
+        await tab.until_text("Deployed.")
+        assert replicas() == {"store_web": 1}
+        assert len(page_api.ok("GET", "/configs")) == 1, "the latest file"
+
+        await tab.click("button", "Remove the stack…")
+        await tab.click("dialog button", "Remove")
+        await tab.until("!!document.querySelector('.overview')")
+        await tab.until("!document.querySelector('table.services')?.innerText.includes('store_web')")
+        assert (replicas(), page_api.ok("GET", "/configs")) == ({}, [])
+        await unharmed(tab)
+
+
+async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> None:
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.click("a", "New service…")
+        await tab.fill("form label:nth-of-type(1) input", "made")
+        await tab.fill("form label:nth-of-type(2) input", "busybox")
+        await tab.fill("form label:nth-of-type(3) input", "sleep 1000")
+        await tab.click("button", "Create")
+        await tab.until_text("1 of 1 tasks run")
+        assert page_api.ok("GET", "/services/made")["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"] == [
+            "sleep",
+            "1000",
+        ]
+        await tab.click("button", "Remove…")
+        await tab.click("dialog button", "Remove")
+        await tab.until("!document.querySelector('table.services')?.innerText.includes('made')")
+
+        await tab.click("a", "Secrets and configs")
+        await tab.fill("form input", "word")
+        await tab.fill("form textarea", "ü")
+        await tab.click("button", "Create")
+        await tab.until_text("nobody")
+        (secret,) = page_api.ok("GET", "/secrets")
+        assert secret["Spec"]["Name"] == "word"
+        await tab.click("td button", "Remove…")
+        await tab.click("dialog button", "Remove")
+        await tab.until_text("No secrets and configs.")
+
+        await tab.click("nav a", "This host")
+        await tab.click("a", "New container…")
+        await tab.fill("form label:nth-of-type(1) input", "alone")
+        await tab.fill("form label:nth-of-type(2) input", "busybox")
+        await tab.fill("form label:nth-of-type(3) input", "sleep 1000")
+        await tab.click("button", "Create")
+        await tab.until_text("Memory")
+        assert page_api.ok("GET", "/containers/alone/json")["State"]["Running"]
+        page_api.ok("DELETE", "/containers/alone", force=1)
+        await unharmed(tab)
+
+
+async def test_read_only(page_api: Api, browser: Browser) -> None:
+    with shown(page_api.path, "--read-only") as link:
+        tab = await browser.open(link)
+        await tab.until_text("Live, read-only")
+        await tab.click("nav a", "This host")
+        await tab.until_text("Volumes")
+        assert not await tab.run("[...document.querySelectorAll('main button')].length")
+        other = await browser.open(link)  # the same browser has its session still
+        await other.until_text("Live, read-only")
+        async with Browser() as stranger:
+            third = await stranger.open(link)
+            await third.until_text("This link has been used, or is too old")
+
+
+NAME, ADDRESS = "page.example", "10.77.0.1"
+FAR = f"ip link add far up type veth peer name near; ip addr add {ADDRESS}/24 dev far; ip link set near up; "
+"""An address that is not loopback."""
+
+
+def page_with_tls(directory: Path, *flags: str) -> AbstractContextManager[Api]:
+    """A daemon that serves the page on all addresses, with a certificate for `NAME`."""
+    authority = Authority.make()
+    authority.write(directory / "ca.pem")
+    authority.issue(NAME, directory / "cert.pem", directory / "key.pem")
+    names = {"--tlscacert": "ca.pem", "--tlscert": "cert.pem", "--tlskey": "key.pem"}
+    files = [word for flag, name in names.items() for word in (flag, str(directory / name))]
+    return running("--ui", f"0.0.0.0:{PORT}", *flags, *files, before=FAR)
+
+
+async def test_over_tls_and_from_elsewhere(tmp_path: Path) -> None:
+    with page_with_tls(tmp_path, "--tls") as api:
+        api.at("1.44").run("web", "sleep", "1000")
+        link = key_link(api)
+        assert link.startswith(f"https://{NAME}:{PORT}/#key=")
+        public = x509.load_pem_x509_certificate((tmp_path / "cert.pem").read_bytes()).public_key()
+        info = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        trusted = b64encode(hashlib.sha256(info).digest()).decode()
+        async with Browser(beside=api.pid, hosts={NAME: ADDRESS}, trusted=trusted) as browser:
+            tab = await browser.open(link)
+            await tab.click("a", "web")
+            await compute(tab)
+            (cookie,) = (await tab.call("Network.getCookies"))["cookies"]
+            assert cookie["name"] == f"__Host-shoal-{PORT}"
+            assert (cookie["secure"], cookie["httpOnly"], cookie["sameSite"]) == (True, True, "Strict")
+            again = await browser.open(
+                key_link(api).replace(NAME, ADDRESS)
+            )  # another host to the browser, another session
+            await again.until_text("web")
+            await unharmed(tab)
+
+
+def test_with_tlsverify_the_web_ui_is_for_those_with_a_certificate(tmp_path: Path) -> None:
+    with page_with_tls(tmp_path, "--tlsverify") as api:
+        ask = ["curl", "-sS", "--noproxy", "*", "--cacert", str(tmp_path / "ca.pem")]
+        ask += ["--resolve", f"{NAME}:{PORT}:{ADDRESS}", f"https://{NAME}:{PORT}/"]
+        enter = ["nsenter", "-t", str(api.pid), "-n"]
+        known = ["--cert", str(tmp_path / "cert.pem"), "--key", str(tmp_path / "key.pem")]
+        assert "<title>Shoal</title>" in subprocess.run([*enter, *ask, *known], capture_output=True, text=True).stdout
+        refused = subprocess.run([*enter, *ask], capture_output=True, text=True)
+        assert (refused.returncode != 0, refused.stdout) == (True, "")
+        assert "certificate required" in refused.stderr
+
+
+def test_the_daemon_serves_it_too(page_api: Api) -> None:
+    link = key_link(page_api)
+    assert link.startswith(f"http://127.0.0.1:{PORT}/#key=")
+    enter = ["nsenter", "-t", str(page_api.pid), "-n", sys.executable, "-I", "-c", VISIT, link]
+    told: dict[str, Any] = json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)
+    assert told["ID"] == page_api.ok("GET", "/info")["ID"]

@@ -1,0 +1,178 @@
+"""What reads bytes of strangers runs in unprivileged processes, and is back when such a process was killed."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.paths import tool
+from tests.integration.shoald import Api, running
+from tests.support.metrics import metrics
+from tests.support.web_ui import VISIT, key_link
+
+pytestmark = pytest.mark.root
+PAGE, METRICS = 9400, 9323
+BACK_S = 30.0
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", f"{tool('docker').parent}:{os.environ['PATH']}")
+        with running("--ui", f"127.0.0.1:{PAGE}", "--metrics-addr", f"127.0.0.1:{METRICS}") as found:
+            yield found.at("1.44")
+
+
+def descendants(pid: int) -> list[int]:
+    try:
+        children = [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    except (FileNotFoundError, ProcessLookupError):
+        return []  # has ended meanwhile
+    return [*children, *(deeper for child in children for deeper in descendants(child))]
+
+
+def holders(api: Api, socket: str) -> list[int]:
+    """Processes of the daemon, without the daemon, that have this socket open."""
+    found = []
+    for pid in descendants(api.pid):
+        with contextlib.suppress(FileNotFoundError):  # it changes meanwhile
+            links = [os.readlink(each) for each in Path(f"/proc/{pid}/fd").iterdir()]
+            found += [pid] if f"socket:[{socket}]" in links else []
+    return found
+
+
+def listening(table: str, address: str) -> str:
+    """The number of the listening socket on this address, in the kernel's table."""
+    (found,) = [words[9] for line in table.splitlines() if (words := line.split())[3] == "0A" and address in words[1]]
+    return found
+
+
+def on_port(api: Api, port: int) -> str:
+    return listening(Path(f"/proc/{api.pid}/net/tcp").read_text(), f"0100007F:{port:04X}")
+
+
+def waited(find: Callable[[], list[int]], *, other: int = 0) -> int:
+    """The process that is found, and is not `other`."""
+    deadline = time.monotonic() + BACK_S
+    while True:
+        if (found := find()) and found != [other]:
+            (pid,) = found
+            if rights(pid)["Uid"] != "0":
+                return pid  # has finished its preparations
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def rights(pid: int) -> dict[str, str]:
+    """The first word of each field of its status."""
+    text = Path(f"/proc/{pid}/status").read_text()
+    return dict(re.findall(r"^(\w+):\s*(\S+)", text, re.MULTILINE))
+
+
+def without_rights(pid: int) -> None:
+    now = rights(pid)
+    for capabilities in ("CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb"):
+        assert int(now[capabilities], 16) == 0, capabilities
+    assert now["NoNewPrivs"] == "1"
+    assert int(now["Uid"]) > 0
+    assert int(now["Gid"]) > 0
+    assert not list(Path(f"/proc/{pid}/root").iterdir()), "it sees files"
+    assert rights(int(now["PPid"]))["Uid"] == "0"
+
+
+def tunnel(api: Api) -> str:
+    """The id of the engine that the web UI shows."""
+    enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", VISIT, key_link(api)]
+    return str(json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)["ID"])
+
+
+def test_the_page(api: Api) -> None:
+    identity = api.ok("GET", "/info")["ID"]
+    socket = on_port(api, PAGE)
+    server = waited(lambda: holders(api, socket))
+    without_rights(server)
+    assert tunnel(api) == identity
+    assert os.readlink(f"/proc/{server}/ns/net") != os.readlink(f"/proc/{api.pid}/ns/net"), "it can connect to others"
+    os.kill(server, signal.SIGKILL)
+    assert tunnel(api) == identity
+    without_rights(waited(lambda: holders(api, socket), other=server))
+
+
+DEPLOY = """
+import json, sys, urllib.error, urllib.request as u
+address, _, key = sys.argv[1].partition("#key=")
+opener = u.build_opener(u.ProxyHandler({}), u.HTTPCookieProcessor())
+def ask(path, value):
+    head = {"X-Shoal-Page": "1", "Content-Type": "application/json"}
+    try:
+        return opener.open(u.Request(address + path, json.dumps(value).encode(), head), timeout=60).read().decode()
+    except urllib.error.HTTPError as error:
+        return error.read().decode()
+ask("session", {"Key": key})
+print(ask(f"stacks/shop/{sys.argv[2]}", {"File": sys.argv[3]}))
+"""
+
+
+def test_a_compose_file_of_the_web_ui_reads_no_files_of_root_s(api: Api, tmp_path: Path) -> None:
+    api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+
+    def told(verb: str, file: Path) -> str:
+        services = "services: {web: {image: busybox, configs: [note]}}"
+        text = f"version: '3.8'\nconfigs: {{note: {{file: {file}}}}}\n{services}"
+        enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", DEPLOY, key_link(api), verb, text]
+        return subprocess.run(enter, capture_output=True, text=True, check=True).stdout
+
+    marker = tmp_path / "marker"
+    marker.write_text("harmless")
+    marker.chmod(0o600)
+    assert "permission denied" in told("plan", marker)
+    assert "permission denied" in told("deploy", marker)
+    assert api.ok("GET", "/configs") == []
+    assert "service shop_web would be made" in told("plan", Path("/etc/hostname"))
+    assert told("deploy", Path("/etc/hostname")).strip() == ""
+    assert len(api.ok("GET", "/configs")) == 2, "the note, and the compose file"
+
+
+def test_metrics(api: Api) -> None:
+    socket = on_port(api, METRICS)
+    server = waited(lambda: holders(api, socket))
+    without_rights(server)
+    assert metrics(api)["shoal_images"] == 1
+    os.kill(server, signal.SIGKILL)
+    assert metrics(api)["shoal_images"] == 1
+    without_rights(waited(lambda: holders(api, socket), other=server))
+
+
+def test_each_is_somebody_else(api: Api) -> None:
+    servers = [waited(lambda port=port: holders(api, on_port(api, port))) for port in (PAGE, METRICS)]
+    assert len({rights(server)["Uid"] for server in servers}) == 2
+
+
+def test_names(api: Api) -> None:
+    api.ok("POST", "/networks/create", {"Name": "blue"})
+    web = api.run("web", host={"NetworkMode": "blue"})
+    address = api.inspect(web)["NetworkSettings"]["Networks"]["blue"]["IPAddress"]
+    socket = listening(api.exec(web, "cat", "/proc/net/tcp")[1], "0B00007F:")
+
+    def resolved() -> bool:
+        status, told = api.exec(web, "nslookup", "web", "127.0.0.11")
+        return status == 0 and address in told
+
+    assert resolved()
+    server = waited(lambda: holders(api, socket))
+    without_rights(server)
+    os.kill(server, signal.SIGKILL)
+    assert resolved()
+    without_rights(waited(lambda: holders(api, socket), other=server))
+    api.ok("DELETE", f"/containers/{web}", force=1)
+    assert holders(api, socket) == []

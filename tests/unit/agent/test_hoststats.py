@@ -1,0 +1,49 @@
+"""What a host uses, from the kernel's texts."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from worker.agent import hoststats
+from worker.agent.hoststats import HostStats, busy, memory_used, ticks
+
+STAT = "cpu  100 0 50 800 50 0 0 0 40 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 5 0\n"
+
+
+def test_time_of_attachments_counts_once_and_waiting_is_no_work() -> None:
+    assert ticks(STAT) == (150, 1000)
+
+
+def test_cpu_usage_in_permille() -> None:
+    assert busy((150, 1000), (200, 1200)) == 250
+    assert busy((150, 1000), (300, 1140)) == 1000  # time at rest went back
+    assert busy((150, 1000), (150, 1000)) == 0
+
+
+def test_memory_that_can_be_had_is_not_used() -> None:
+    assert memory_used("MemTotal: 100 kB\nMemFree: 10 kB\nMemAvailable: 60 kB\n") == 40 * 1024
+
+
+def test_each_call_tells_of_the_time_since_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stat = tmp_path / "stat"
+    monkeypatch.setattr(hoststats, "STAT", stat)
+    stat.write_text(STAT)
+    host = HostStats(tmp_path)
+    assert host() is None
+    stat.write_text(STAT.replace("cpu  100", "cpu  200"))
+    first = host()
+    assert first is not None
+    assert first.cpu == 1000
+    assert 0 < first.disk_bytes < first.disk_size
+    assert first.memory_bytes > 0
+    assert host() is first  # too soon to say anything else
+    stat.write_text(STAT.replace("cpu  100", "cpu  200").replace("800", "1100"))
+    second = host()
+    assert second is not None
+    assert second.cpu == 0
+
+
+def test_a_disk_that_is_gone_is_no_reason_to_stop(tmp_path: Path) -> None:
+    assert hoststats.disk(tmp_path / "gone") == (0, 0)

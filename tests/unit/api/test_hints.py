@@ -1,0 +1,56 @@
+"""What helps a task is told beside the reason that it gives."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from api.server.convert.swarm import task_view
+from api.types.objects import Task
+from api.types.swarm import Platform
+from api.wire.hints import hint
+from manager.scheduler.filters import PIPELINE
+from tests.unit.manager import make
+
+TEMPLATE = make.template(constraints=["node.labels.zone == a", "node.role==worker"], memory=2**31, cpus=3, driver="nfs")
+
+
+def saying(reason: str) -> Task:
+    task = make.task(make.service(task=TEMPLATE), spec=TEMPLATE)
+    status = msgspec.structs.replace(task.status, err=reason)
+    return msgspec.structs.replace(task, status=status, service_name="web")
+
+
+def test_each_reason_of_the_scheduler_has_a_hint() -> None:
+    assert [stage.explain(1) for stage in PIPELINE if not hint(saying(stage.explain(1)))] == []
+
+
+@pytest.mark.parametrize(
+    ("reason", "told"),
+    [
+        ("scheduling constraints not satisfied on 2 nodes", "docker node update --label-add zone=a NODE"),
+        ("scheduling constraints not satisfied on 2 nodes", "--constraint-rm 'node.role==worker' web"),
+        ("insufficient resources on 1 node", "reserves 3 CPUs and 2 GiB"),
+        ("missing plugin on 1 node", "docker plugin install nfs"),
+        ("No such image: busybox:latest (no route to host)", "docker pull busybox on that node"),
+        ("task: non-zero exit (3)", "docker service logs web"),
+        ("task: non-zero exit (137): out of memory", "--limit-memory"),
+        ("no port is left to publish for tcp, from 1 to 2", "publish ports of your choice"),
+    ],
+)
+def test_the_hint_names_what_to_type(reason: str, told: str) -> None:
+    assert told in hint(saying(reason))
+
+
+def test_platforms_of_the_image_are_named() -> None:
+    task = saying("unsupported platform on 1 node")
+    assert task.spec.placement is not None
+    placement = msgspec.structs.replace(task.spec.placement, platforms=[Platform(os="linux", architecture="arm64")])
+    spec = msgspec.structs.replace(task.spec, placement=placement)
+    assert "linux/arm64" in hint(msgspec.structs.replace(task, spec=spec))
+
+
+def test_a_task_that_runs_well_needs_none() -> None:
+    assert hint(saying("")) == ""
+    assert task_view(saying("")).hint is msgspec.UNSET
+    assert task_view(saying("task: unhealthy container")).hint

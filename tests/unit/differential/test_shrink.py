@@ -1,0 +1,41 @@
+"""Sequences are cut down to the fewest commands and flags that still show a difference."""
+
+from __future__ import annotations
+
+from tests.differential.generator.sequence import Command, Sequence
+from tests.differential.generator.shrink import cut
+
+
+def command(name: str, *flags: str) -> Command:
+    return Command((name,), tuple((flag,) for flag in flags))
+
+
+WHOLE = tuple(command(name, "--x", "--y", "--z") for name in "abcdefgh")
+
+
+def test_one_command_without_flags_is_left() -> None:
+    assert cut(WHOLE, lambda part: any(each.verb == ("f",) for each in part)) == (command("f"),)
+
+
+def test_commands_far_apart_stay_in_their_order_with_the_flags_that_count() -> None:
+    def shows(part: Sequence) -> bool:
+        flags = {each.verb[0]: {flag[0] for flag in each.flags} for each in part}
+        return "a" in flags and {"--x", "--z"} <= flags.get("h", set())
+
+    assert cut(WHOLE, shows) == (command("a"), command("h", "--x", "--z"))
+
+
+def test_what_can_not_be_cut_stays() -> None:
+    assert cut(WHOLE[:2], lambda part: part == WHOLE[:2]) == WHOLE[:2]
+
+
+def test_few_tries_are_needed() -> None:
+    tries = 0
+
+    def shows(part: Sequence) -> bool:
+        nonlocal tries
+        tries += 1
+        return any(each.verb == ("b",) for each in part)
+
+    cut(tuple(command(name) for name in "abcdefghijkl"), shows)
+    assert tries <= 16
