@@ -120,7 +120,7 @@ class Attachments:
         return replace(request, mode=mode, endpoints=endpoints)
 
     async def attach_one(self, ref: str, record: SandboxRecord, settings: EndpointSettings) -> EndpointSettings:
-        """Like `attachment`, for one network that a running container joins."""
+        """Like `attach`, for one network that a running container joins."""
         here = self._here(ref)
         if self.managers is None or not self.managers.in_swarm or (here is not None and not here.is_overlay):
             return settings
