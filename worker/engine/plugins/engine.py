@@ -128,7 +128,10 @@ class Plugins:
             for left in await runtime.known():
                 if left not in enabled:
                     log.info("ending a plugin that shall not run id=%s", left[:SHORT])
-                    await runtime.delete(left)
+                    try:
+                        await runtime.delete(left)
+                    except (ShoalError, OSError) as error:  # must not keep the daemon from starting
+                        log.error("failed to remove a plugin's process id=%s error=%s", left[:SHORT], error)
         known = {record.id: record for record in self._plugins.values()}
         for name in await self._disk.run(_entries, self._installed):
             record = known.get(name)

@@ -100,7 +100,9 @@ class Crun:
             raise Conflict(f"Cannot update container {container_id}: {output}")
 
     def known(self) -> list[str]:
-        return [entry.name for entry in self.root.iterdir() if entry.is_dir()] if self.root.is_dir() else []
+        """The IDs of the containers with a state. crun also keeps `.cache` and `.empty-directory` there."""
+        entries = self.root.iterdir() if self.root.is_dir() else ()
+        return [entry.name for entry in entries if entry.is_dir() and not entry.name.startswith(".")]
 
 
 async def _run(argv: Sequence[str]) -> tuple[int, str]:
