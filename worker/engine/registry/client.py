@@ -31,7 +31,7 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.proxies import ExactRequest, ProxiedRequest
 from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.retry import patiently
-from worker.engine.registry.urls import with_digest
+from worker.engine.registry.urls import same_origin, with_digest
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)
@@ -124,7 +124,7 @@ class Repository:
         assert self._session is not None, "use `async with`"
         sent = dict(headers or {})
         # Blob uploads and redirects may lead elsewhere: our credentials stay with the registry's own origin.
-        if authorization and url.origin() == self.endpoint.base.origin():
+        if authorization and same_origin(url, self.endpoint.base):
             sent["Authorization"] = authorization
         timeout = silence(None if method == "PUT" else self._config.response_s)
         try:

@@ -21,3 +21,8 @@ def exact(text: str) -> URL:
 def with_digest(address: URL, digest: str) -> URL:
     """The address of an upload, with the digest that completes the upload."""
     return URL(f"{address}{'&' if address.raw_query_string else '?'}digest={digest}", encoded=True)
+
+
+def same_origin(first: URL, second: URL) -> bool:
+    """Whether scheme, host and effective port are equal. `URL.origin()` differs for an explicit default port."""
+    return (first.scheme, first.raw_host, first.port) == (second.scheme, second.raw_host, second.port)
