@@ -64,8 +64,7 @@ def test_shared_namespaces() -> None:
     assert "hostname" not in built
     assert mount_at(built, "/dev/shm")["source"] == "/dev/shm"
     assert "noexec" not in mount_at(built, "/dev/shm")["options"], "programs may run from the host's"
-    # A sysfs of one's own needs a network namespace of one's own.
-    assert mount_at(built, "/sys")["type"] == "bind"
+    assert mount_at(built, "/sys")["type"] == "sysfs", "a bind would bring the host's mounts below /sys along"
 
 
 def test_a_user_namespace_and_what_is_not_its_root_s_to_do() -> None:
@@ -135,6 +134,10 @@ def test_rlimits_are_lowered_to_the_daemons_hard_limit() -> None:
     ]
     strong = spec.process(replace(PROCESS, rlimits=limits[:1]), replace(HOST, hard_limits={"nofile": 20000}))
     assert strong["rlimits"][0]["hard"] == 1048576
+
+
+def test_the_default_oom_score_is_set_and_not_inherited() -> None:
+    assert spec.process(PROCESS, HOST)["oomScoreAdj"] == 0
 
 
 def test_oom_score_is_not_lowered_below_the_daemons() -> None:

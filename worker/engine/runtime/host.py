@@ -89,10 +89,10 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         controllers = set((cgroups / "cgroup.controllers").read_text().split())
     else:
         controllers = {name for name in ("memory", "cpu", "cpuset", "pids") if (cgroups / name).exists()}
-    minimum = -1000
-    if "CAP_SYS_RESOURCE" not in allowed:
-        minimum = int(Path("/proc/self/oom_score_adj").read_text())
     all_ids = _sees_all_ids(Path("/proc/self/gid_map").read_text())
+    minimum = -1000
+    if "CAP_SYS_RESOURCE" not in allowed or not all_ids:  # the capability counts only in the host's user namespace
+        minimum = int(Path("/proc/self/oom_score_adj").read_text())
     return Host(
         capabilities=allowed,
         hard_limits={name: resource.getrlimit(number)[1] for name, number in RLIMITS.items()},

@@ -155,12 +155,13 @@ class Monitor:
     def _spawn_scored(self, stdio: tuple[int, int, int]) -> None:
         """An exec inherits its OOM score: crun sets that of a container's first process alone."""
         own, wanted = smallfiles.read(_OOM_SCORE), self._plan["oom_score_adj"]
+        differs = wanted is not None and wanted != int(own)
         try:
-            if wanted:
+            if differs:
                 smallfiles.write(_OOM_SCORE, str(wanted))
             self._reactor.spawn(self._plan["create"], stdio, self._created)
         finally:
-            if wanted:
+            if differs:
                 smallfiles.write(_OOM_SCORE, own)
 
     def _await_console(self) -> None:

@@ -246,7 +246,7 @@ class MonitorRuntime:
                 io,
                 directory / "exit",
                 create=self._crun.argv_exec(container_id, directory, tty=io.tty),
-                oom_score_adj=process.get("oomScoreAdj", 0),
+                oom_score_adj=process.get("oomScoreAdj"),
             )
             words = await created.ready()
             if words:
@@ -299,7 +299,7 @@ class MonitorRuntime:
         cleanup: list[str] | None = None,
         state: str = "",
         cgroup: str = "",
-        oom_score_adj: int = 0,
+        oom_score_adj: int | None = None,
     ) -> MonitoredProcess:
         plan = {
             "directory": str(directory),

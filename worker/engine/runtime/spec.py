@@ -96,7 +96,8 @@ class ProcessSettings(msgspec.Struct, frozen=True):
     apparmor: str = ""
     """The profile to run under, on hosts with AppArmor; empty: that of the daemon."""
     rlimits: Sequence[Rlimit] = ()
-    oom_score_adj: int | None = None
+    oom_score_adj: int = 0
+    """Always set, also 0: otherwise the process would inherit the daemon's score."""
 
 
 class Throttle(msgspec.Struct, frozen=True):
@@ -275,8 +276,7 @@ def process(settings: ProcessSettings, host: Host) -> dict[str, Any]:
         result["consoleSize"] = {"height": height, "width": width}
     if settings.apparmor:
         result["apparmorProfile"] = settings.apparmor
-    if settings.oom_score_adj is not None:
-        result["oomScoreAdj"] = max(settings.oom_score_adj, host.oom_score_adj_min)
+    result["oomScoreAdj"] = max(settings.oom_score_adj, host.oom_score_adj_min)
     return result
 
 
@@ -439,9 +439,9 @@ def _closed_cgroups(settings: ContainerSettings, host: Host) -> list[Mount]:
 
 
 def _sysfs(settings: ContainerSettings, rights: str) -> Mount:
-    if settings.netns is None and not settings.new_netns:
-        # A new sysfs belongs to the mounter's network namespace: for the host's network, the host's sysfs has to be
-        # bound.
+    if settings.netns is None and not settings.new_netns and settings.userns is not None:
+        # Only the user namespace that owns a network namespace may mount its sysfs. Elsewhere a bind would needlessly
+        # expose the host's mounts below /sys, such as bpffs and debugfs.
         return Mount("/sys", "/sys", "bind", (rights, "nosuid", "noexec", "nodev"))
     return Mount("/sys", "sysfs", "sysfs", (rights, "nosuid", "noexec", "nodev"))
 

@@ -303,7 +303,7 @@ class Execs:
             no_new_privileges=security.no_new_privileges,
             apparmor=profile,
             rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in host_config.ulimits or []],
-            oom_score_adj=host_config.oom_score_adj or None,
+            oom_score_adj=host_config.oom_score_adj,
         )
 
     async def _watch(self, item: Exec, running: Process) -> None:

@@ -96,7 +96,7 @@ def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host:
             no_new_privileges=security.no_new_privileges,
             apparmor=apparmor_profile(host_config, host),
             rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in host_config.ulimits or []],
-            oom_score_adj=host_config.oom_score_adj or None,
+            oom_score_adj=host_config.oom_score_adj,
         ),
         rootfs=layout.merged(record.id),
         readonly_rootfs=host_config.readonly_rootfs,
