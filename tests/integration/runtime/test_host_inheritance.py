@@ -14,14 +14,16 @@ pytestmark = pytest.mark.root
 SCORE = "/proc/self/oom_score_adj"
 
 
-@pytest.mark.skipif(read_host().oom_score_adj_min > -500, reason="lowering an OOM score needs CAP_SYS_RESOURCE")
-def test_containers_and_execs_do_not_inherit_the_oom_score():
+@pytest.mark.parametrize("score", [-500, 300])
+def test_containers_and_execs_do_not_inherit_the_oom_score(score):
     """The installed unit protects the daemon with a score of -500."""
-    with running(before=f"echo -500 > {SCORE}; ") as api:
-        assert Path(f"/proc/{api.pid}/oom_score_adj").read_text() == "-500\n"
+    if read_host().oom_score_adj_min > min(score, 0):
+        pytest.skip("lowering the OOM score needs CAP_SYS_RESOURCE")
+    with running(before=f"echo {score} > {SCORE}; ") as api:
         assert api.output("cat", SCORE) == "0\n"
         assert api.exec(api.run("default", "sleep", "1d"), "cat", SCORE) == (0, "0\n")
-        assert api.exec(api.run("chosen", "sleep", "1d", host={"OomScoreAdj": -200}), "cat", SCORE) == (0, "-200\n")
+        assert api.exec(api.run("chosen", "sleep", "1d", host={"OomScoreAdj": 200}), "cat", SCORE) == (0, "200\n")
+        assert Path(f"/proc/{api.pid}/oom_score_adj").read_text() == f"{score}\n"
 
 
 def test_the_host_network_exposes_no_mounts_below_the_hosts_sys():

@@ -92,7 +92,7 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
     all_ids = _sees_all_ids(Path("/proc/self/gid_map").read_text())
     minimum = -1000
     if "CAP_SYS_RESOURCE" not in allowed or not all_ids:  # the capability counts only in the host's user namespace
-        minimum = int(Path("/proc/self/oom_score_adj").read_text())
+        minimum = _lowest_unprivileged_oom_score()
     return Host(
         capabilities=allowed,
         hard_limits={name: resource.getrlimit(number)[1] for name, number in RLIMITS.items()},
@@ -115,6 +115,20 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         apparmor=apparmor.enabled(),
         apparmor_default=apparmor.DEFAULT if all_ids and apparmor.parser() else "",
     )
+
+
+def _lowest_unprivileged_oom_score() -> int:
+    """The daemon's own score, or 0 if that is lower and the kernel allows it. The kernel does not show its limit."""
+    score = Path("/proc/self/oom_score_adj")
+    own = int(score.read_text())
+    if own <= 0:
+        return own
+    try:
+        score.write_text("0")
+    except OSError:
+        return own
+    score.write_text(str(own))
+    return 0
 
 
 def _sees_all_ids(mapping: str) -> bool:

@@ -153,7 +153,7 @@ class Monitor:
             os.close(fd)
 
     def _spawn_scored(self, stdio: tuple[int, int, int]) -> None:
-        """An exec inherits its OOM score: crun sets that of a container's first process alone."""
+        """The process inherits its OOM score: crun sets none for an exec, and crun 1.8 takes 0 for not set."""
         own, wanted = smallfiles.read(_OOM_SCORE), self._plan["oom_score_adj"]
         differs = wanted is not None and wanted != int(own)
         try:

@@ -153,6 +153,7 @@ class MonitorRuntime:
                 cleanup=crun.argv_delete(plan.id),
                 state=crun.state(plan.id),
                 cgroup=plan.spec.get("linux", {}).get("cgroupsPath", ""),
+                oom_score_adj=plan.spec["process"].get("oomScoreAdj"),
             )
             faultpoint.reach("monitor.forked")
             words = await process.ready()
