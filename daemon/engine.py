@@ -44,7 +44,7 @@ class Engine:
     """One per daemon."""
 
     def __init__(self, config: Config, clock: Clock, api_socket: Path | None = None) -> None:
-        """`api_socket`: see `containers.kit.Deps`."""
+        """`api_socket`: see `containers.deps.Deps`."""
         data, run = config.data_root, config.exec_root
         self.remap = Remap(config.ids, data, run / "remap") if config.ids.uids else NOT_REMAPPED
         self.records = engine_records(data, run)

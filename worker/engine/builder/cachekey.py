@@ -57,7 +57,7 @@ class Copied(msgspec.Struct, frozen=True):
     sources: Sequence[str]
     """Paths and patterns."""
     content: str = ""
-    """Their digest (`steps.checksums`); "" for none."""
+    """Their digest (`steps.contenthash`); "" for none."""
     plain: bool = False
     """The one source is a document of the Dockerfile."""
 

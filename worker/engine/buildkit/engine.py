@@ -95,9 +95,9 @@ class BuildKit:
     async def build(
         self, request: BuildRequest, session_id: str, outputs: Sequence[BuildOutput], report: Report
     ) -> None:
-        """See `byrequest.ByRequest.build`."""
+        """See `postbuild.ByRequest.build`."""
         await self._by_request.build(request, session_id, outputs, report)
 
     def cancel(self, build_id: str) -> None:
-        """See `running.Running.cancel`."""
+        """See `cancel.RunningBuilds.cancel`."""
         self._by_request.cancel(build_id)

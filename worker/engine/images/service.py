@@ -123,7 +123,7 @@ class ImageService:
         """ "Get a tarball": the archive of images by name or id, in pieces; with `layout` in the OCI layout, which has
         all platforms that a name stands for.
 
-        `wanted`: see `choosing.chosen`. `named`: more tags for every image in the archive. `platforms`: the images of
+        `wanted`: see `select.chosen`. `named`: more tags for every image in the archive. `platforms`: the images of
         several platforms to which the single image in `wanted` belongs. `platform`: only this one of each name.
         `attestations`: statements about these images, for a layout.
         Raises NotFound before the first piece.

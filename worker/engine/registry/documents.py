@@ -1,4 +1,5 @@
-"""The documents that come along with an image of an index, for later pushes and archives; see `images.origins`."""
+"""The documents that come along with an image of an index, for later pushes and archives; see
+`images.originalindex`."""
 
 from __future__ import annotations
 

@@ -91,7 +91,7 @@ class Command(msgspec.Struct, frozen=True):
 
 
 class Listener(Protocol):
-    """Hears of a command; see `telling.Reporter`."""
+    """Hears of a command; see `progress.Reporter`."""
 
     def note(self, text: str) -> None: ...
 

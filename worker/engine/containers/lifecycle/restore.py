@@ -3,7 +3,7 @@
 Records are the source of truth; runtime and network are brought in line with them; restart policies come last.
 
 Invariant: no process is ended and no directory removed only for lack of a record. Directories marked as abandoned are
-removed (`copies.abandon`). All other unknown processes and directories are left alone. The log names them, and `shoald
+removed (`mirror.abandon`). All other unknown processes and directories are left alone. The log names them, and `shoald
 recover` lists them.
 """
 

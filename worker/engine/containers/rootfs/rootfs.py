@@ -64,7 +64,7 @@ class Rootfs:
 
     def _create(self, container_id: str) -> None:
         layout = self._layout
-        os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `copies.abandon`
+        os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `mirror.abandon`
         for path in (layout.upper(container_id), layout.work(container_id), layout.merged(container_id)):
             path.mkdir()
 

@@ -52,7 +52,7 @@ ADDRESSES_S = 5.0
 
 
 ListenAddresses = Callable[[OverlayPort], Sequence[str]]
-"""The addresses of this host at which a port answers (`entrances.addresses`)."""
+"""The addresses of this host at which a port answers (`listenaddresses.addresses`)."""
 
 
 def _everywhere(port: OverlayPort) -> Sequence[str]:
