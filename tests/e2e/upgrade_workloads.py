@@ -54,10 +54,14 @@ def echoes(lab: Lab, host: str, address: str, port: int) -> bool:
         return connection.ping() == "ping"
 
 
+PROXY_PROGRAMS = ("/proxy/main.py", "/relay/program.py")
+"""The end of the proxy's path: today, and in release 0.1.0."""
+
+
 def relay_trees(lab: Lab, host: str) -> set[Path]:
     """The source trees from which the host's running relays were started."""
     words = lab.run(host, "sh", "-c", "cat /proc/[0-9]*/cmdline").stdout.split("\0")
-    return {Path(word.rpartition("/worker/")[0]) for word in words if word.endswith("/program.py")}
+    return {Path(word.rpartition("/worker/")[0]) for word in words if word.endswith(PROXY_PROGRAMS)}
 
 
 def resolves(docker: Docker, container: str, name: str) -> bool:

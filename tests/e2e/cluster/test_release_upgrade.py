@@ -22,7 +22,15 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, label, leader, mark, settled
 from tests.e2e.network_load import Load
-from tests.e2e.upgrade_workloads import ECHO_SERVER, EchoConnection, Shell, echoes, relay_trees, resolves
+from tests.e2e.upgrade_workloads import (
+    ECHO_SERVER,
+    PROXY_PROGRAMS,
+    EchoConnection,
+    Shell,
+    echoes,
+    relay_trees,
+    resolves,
+)
 from tests.releases import RELEASES, Release, unpack
 
 HOSTS = (*MANAGERS, "w1")
@@ -85,7 +93,7 @@ def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     tree = tmp_path_factory.mktemp("release")
     program = unpack(request.param, tree)
     # A proxy's version is the hash of its files. With another one, the daemon must take the old relay's sockets over.
-    (relay,) = tree.glob("worker/**/relay/program.py")
+    (relay,) = (path for end in PROXY_PROGRAMS for path in tree.glob(f"worker/**{end}"))
     relay.write_text(relay.read_text() + "# another version\n")
     with running(f"{RUN}-old", managers=3, workers=1) as lab:
         found = MixedSwarm(lab, request.param, tree, program)
