@@ -76,7 +76,7 @@ class ControlBackend(Protocol):
         ...
 
     def next_run(self, service: Service) -> int | None:
-        """The time of the next run by the clock, ns; None without a cron schedule."""
+        """The time of the next scheduled run, ns; None without a cron schedule."""
         ...
 
     def waiting(self, service: Service) -> list[Waiting]:

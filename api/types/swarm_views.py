@@ -175,7 +175,7 @@ class ServiceView(ObjectView, kw_only=True):
     waiting: Annotated[list[WaitingView] | UnsetType, since("1.25")] = UNSET
     """In the inspection of a single service; dockerd has no such field."""
     next_run: Annotated[str | UnsetType, since("1.25")] = UNSET
-    """Likewise: the time of the next run by the clock."""
+    """Likewise: the time of the next scheduled run."""
     last_scaling: Annotated[ScalingView | UnsetType, since("1.25")] = UNSET
     """For autoscaled services."""
 

@@ -165,7 +165,7 @@ class Control:
         return [count_tasks(service, view.tasks_of_service(service.id)) for service in services]
 
     def next_run(self, service: Service) -> int | None:
-        """The time of a service's next run by the clock, ns; None without a cron schedule."""
+        """The time of a service's next scheduled run, ns; None without a cron schedule."""
         return next_run(service, self._store.clock.now_ns())
 
     def waiting(self, service: Service) -> list[Waiting]:
