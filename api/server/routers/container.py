@@ -163,15 +163,12 @@ class ContainerBackend(Protocol):
         ...
 
 
-class ContainerRoutes:
-    """The handlers. `name` in a path is a container's id, name, or unique id prefix."""
+def routes(backend: ContainerBackend) -> list[Route]:
+    """All endpoints of section 3.1. `name` in a path is a container's id, name, or unique id prefix."""
+    listed = Encoded()
 
-    def __init__(self, backend: ContainerBackend) -> None:
-        self._backend = backend
-        self._listed = Encoded()
-
-    async def list(self, request: web.Request) -> web.StreamResponse:
-        summaries = await self._backend.list(
+    async def list_containers(request: web.Request) -> web.StreamResponse:
+        summaries = await backend.list(
             all=flag(request, "all"),
             limit=integer(request, "limit", 0) or 0,
             size=flag(request, "size"),
@@ -179,77 +176,77 @@ class ContainerRoutes:
             since=text(request, "since"),
             before=text(request, "before"),
         )
-        return reply(request, self._listed.each(summaries, request[VERSION]))
+        return reply(request, listed.each(summaries, request[VERSION]))
 
-    async def create(self, request: web.Request) -> web.StreamResponse:
+    async def create(request: web.Request) -> web.StreamResponse:
         version = version_of(request)
         platform = text(request, "platform") if version >= (1, 41) else ""
         body, options = settle(await read_json(request, CreateBody), version, platform)
-        return reply(request, await self._backend.create(text(request, "name") or None, body, options), status=201)
+        return reply(request, await backend.create(text(request, "name") or None, body, options), status=201)
 
-    async def prune(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, await self._backend.prune(filters(request)))
+    async def prune(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.prune(filters(request)))
 
-    async def inspect(self, request: web.Request) -> web.StreamResponse:
-        found = await self._backend.inspect(_name(request), flag(request, "size"))
+    async def inspect(request: web.Request) -> web.StreamResponse:
+        found = await backend.inspect(_name(request), flag(request, "size"))
         if request[VERSION] is not None and version_of(request) >= (1, 45):
             networks = found.network_settings.networks  # its endpoints are shared with other answers
             for name, endpoint in networks.items():
                 networks[name] = msgspec.structs.replace(endpoint, aliases=endpoint.requested_aliases)
         return reply(request, found)
 
-    async def top(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, await self._backend.top(_name(request), text(request, "ps_args")))
+    async def top(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.top(_name(request), text(request, "ps_args")))
 
-    async def changes(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, await self._backend.changes(_name(request)))
+    async def changes(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.changes(_name(request)))
 
-    async def resize(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.resize(_name(request), *screen(request))
+    async def resize(request: web.Request) -> web.StreamResponse:
+        await backend.resize(_name(request), *screen(request))
         return empty(200)
 
-    async def start(self, request: web.Request) -> web.StreamResponse:
+    async def start(request: web.Request) -> web.StreamResponse:
         if text(request, "checkpoint") and version_of(request) >= (1, 25):
             raise InvalidArgument("checkpoint is only supported in experimental mode")
         if request.can_read_body:
             _check_start(await sent(request))
-        await self._backend.start(_name(request))
+        await backend.start(_name(request))
         return empty()
 
-    async def stop(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.stop(_name(request), integer(request, "t"), _signal(request))
+    async def stop(request: web.Request) -> web.StreamResponse:
+        await backend.stop(_name(request), integer(request, "t"), _signal(request))
         return empty()
 
-    async def restart(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.restart(_name(request), integer(request, "t"), _signal(request))
+    async def restart(request: web.Request) -> web.StreamResponse:
+        await backend.restart(_name(request), integer(request, "t"), _signal(request))
         return empty()
 
-    async def kill(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.kill(_name(request), text(request, "signal"))
+    async def kill(request: web.Request) -> web.StreamResponse:
+        await backend.kill(_name(request), text(request, "signal"))
         return empty()
 
-    async def update(self, request: web.Request) -> web.StreamResponse:
+    async def update(request: web.Request) -> web.StreamResponse:
         body = settle_update(await read_json(request, UpdateBody), version_of(request))
-        return reply(request, await self._backend.update(_name(request), body))
+        return reply(request, await backend.update(_name(request), body))
 
-    async def rename(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.rename(_name(request), text(request, "name"))
+    async def rename(request: web.Request) -> web.StreamResponse:
+        await backend.rename(_name(request), text(request, "name"))
         return empty()
 
-    async def pause(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.pause(_name(request))
+    async def pause(request: web.Request) -> web.StreamResponse:
+        await backend.pause(_name(request))
         return empty()
 
-    async def unpause(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.unpause(_name(request))
+    async def unpause(request: web.Request) -> web.StreamResponse:
+        await backend.unpause(_name(request))
         return empty()
 
-    async def wait(self, request: web.Request) -> web.StreamResponse:
+    async def wait(request: web.Request) -> web.StreamResponse:
         version = version_of(request)
         condition = text(request, "condition") if version >= (1, 30) else ""
         if condition not in ("", *CONDITIONS):
             raise InvalidArgument(f'invalid condition: "{condition}"')
-        waiting = self._backend.waiter(_name(request), condition or "not-running")
+        waiting = backend.waiter(_name(request), condition or "not-running")
         if version < (1, 30):
             return reply(request, WaitResponse(status_code=await waiting))
         # The response header confirms that the wait is registered: clients start the container only then.
@@ -264,7 +261,7 @@ class ContainerRoutes:
             await response.write(to_json(request, respond) + b"\n")
         return response
 
-    async def remove(self, request: web.Request) -> web.StreamResponse:
+    async def remove(request: web.Request) -> web.StreamResponse:
         response = empty()
 
         async def respond() -> None:
@@ -273,7 +270,7 @@ class ContainerRoutes:
                 await response.prepare(request)
                 await response.write_eof()
 
-        await self._backend.remove(
+        await backend.remove(
             _name(request),
             force=flag(request, "force"),
             volumes=flag(request, "v"),
@@ -282,8 +279,8 @@ class ContainerRoutes:
         )
         return response
 
-    async def attach(self, request: web.Request) -> web.StreamResponse:
-        session = await self._backend.attach(_name(request), attach_options(request))
+    async def attach(request: web.Request) -> web.StreamResponse:
+        session = await backend.attach(_name(request), attach_options(request))
         try:
             connection = await hijack(request, framed=session.framed)
         except BaseException:
@@ -292,9 +289,9 @@ class ContainerRoutes:
         await session.run(connection)
         return connection.response
 
-    async def logs(self, request: web.Request) -> web.StreamResponse:
-        pieces = self._backend.logs(_name(request), log_options(request))
-        framed = not self._backend.has_terminal(_name(request))
+    async def logs(request: web.Request) -> web.StreamResponse:
+        pieces = backend.logs(_name(request), log_options(request))
+        framed = not backend.has_terminal(_name(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):
             connection = await hijack(request, framed=framed)
             with contextlib.suppress(ConnectionResetError):
@@ -305,35 +302,35 @@ class ContainerRoutes:
             return connection.response
         return await send_all(request, pieces, stream_type(request, framed=framed))
 
-    async def export(self, request: web.Request) -> web.StreamResponse:
-        pieces = await self._backend.export(_name(request))
+    async def export(request: web.Request) -> web.StreamResponse:
+        pieces = await backend.export(_name(request))
         first = await anext(aiter(pieces))  # a failure before the first byte is an HTTP status
         return await send_all(request, pieces, "application/octet-stream", first)
 
-    async def stats(self, request: web.Request) -> web.StreamResponse:
+    async def stats(request: web.Request) -> web.StreamResponse:
         stream_on = flag(request, "stream", True)
         once = version_of(request) >= (1, 41) and flag(request, "one-shot")
         if once and stream_on:
             raise InvalidArgument("cannot have stream=true and one-shot=true")
-        documents = await self._backend.stats(_name(request), stream=stream_on, once=once)
+        documents = await backend.stats(_name(request), stream=stream_on, once=once)
         stream = await json_stream(request)
         with contextlib.suppress(ConnectionResetError):
             async for document in documents:
                 await stream.send(of_version(document, version_of(request)))
         return stream.response
 
-    async def archive_stat(self, request: web.Request) -> web.StreamResponse:
-        found = await self._backend.archive_stat(_name(request), text(request, "path"))
+    async def archive_stat(request: web.Request) -> web.StreamResponse:
+        found = await backend.archive_stat(_name(request), text(request, "path"))
         response = empty(200)
         response.headers[PATH_STAT] = _header(found)
         return response
 
-    async def archive_get(self, request: web.Request) -> web.StreamResponse:
-        found, pieces = await self._backend.archive_get(_name(request), text(request, "path"))
+    async def archive_get(request: web.Request) -> web.StreamResponse:
+        found, pieces = await backend.archive_get(_name(request), text(request, "path"))
         return await send_all(request, pieces, "application/x-tar", headers={PATH_STAT: _header(found)})
 
-    async def archive_put(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.archive_put(
+    async def archive_put(request: web.Request) -> web.StreamResponse:
+        await backend.archive_put(
             _name(request),
             text(request, "path"),
             request.content.iter_any(),
@@ -342,10 +339,10 @@ class ContainerRoutes:
         )
         return empty(200)
 
-    async def attach_ws(self, request: web.Request) -> web.StreamResponse:
+    async def attach_ws(request: web.Request) -> web.StreamResponse:
         if not web.WebSocketResponse().can_prepare(request):
             raise InvalidArgument("this endpoint speaks the websocket protocol: no upgrade to it was asked for")
-        session = await self._backend.attach(_name(request), attach_options(request, raw=True))
+        session = await backend.attach(_name(request), attach_options(request, raw=True))
         connection = WebSocket(binary=version_of(request) >= (1, 28))
         try:
             await connection.open(request)
@@ -355,37 +352,33 @@ class ContainerRoutes:
         await session.run(connection)
         return connection.response
 
-
-def routes(backend: ContainerBackend) -> list[Route]:
-    """All endpoints of section 3.1."""
-    on = ContainerRoutes(backend)
     one = "/containers/{name}"
     return [
-        Route("GET", "/containers/json", on.list),
-        Route("POST", "/containers/create", on.create),
-        Route("POST", "/containers/prune", on.prune),
-        Route("GET", f"{one}/json", on.inspect),
-        Route("GET", f"{one}/top", on.top),
-        Route("GET", f"{one}/logs", on.logs),
-        Route("GET", f"{one}/changes", on.changes),
-        Route("GET", f"{one}/export", on.export),
-        Route("GET", f"{one}/stats", on.stats),
-        Route("POST", f"{one}/resize", on.resize),
-        Route("POST", f"{one}/start", on.start),
-        Route("POST", f"{one}/stop", on.stop),
-        Route("POST", f"{one}/restart", on.restart),
-        Route("POST", f"{one}/kill", on.kill),
-        Route("POST", f"{one}/update", on.update),
-        Route("POST", f"{one}/rename", on.rename),
-        Route("POST", f"{one}/pause", on.pause),
-        Route("POST", f"{one}/unpause", on.unpause),
-        Route("POST", f"{one}/attach", on.attach),
-        Route("GET", f"{one}/attach/ws", on.attach_ws),
-        Route("POST", f"{one}/wait", on.wait, cancellable=True),
-        Route("DELETE", "/containers/{name:.+}", on.remove),  # a link is removed by `container/alias`
-        Route("HEAD", f"{one}/archive", on.archive_stat),
-        Route("GET", f"{one}/archive", on.archive_get),
-        Route("PUT", f"{one}/archive", on.archive_put),
+        Route("GET", "/containers/json", list_containers),
+        Route("POST", "/containers/create", create),
+        Route("POST", "/containers/prune", prune),
+        Route("GET", f"{one}/json", inspect),
+        Route("GET", f"{one}/top", top),
+        Route("GET", f"{one}/logs", logs),
+        Route("GET", f"{one}/changes", changes),
+        Route("GET", f"{one}/export", export),
+        Route("GET", f"{one}/stats", stats),
+        Route("POST", f"{one}/resize", resize),
+        Route("POST", f"{one}/start", start),
+        Route("POST", f"{one}/stop", stop),
+        Route("POST", f"{one}/restart", restart),
+        Route("POST", f"{one}/kill", kill),
+        Route("POST", f"{one}/update", update),
+        Route("POST", f"{one}/rename", rename),
+        Route("POST", f"{one}/pause", pause),
+        Route("POST", f"{one}/unpause", unpause),
+        Route("POST", f"{one}/attach", attach),
+        Route("GET", f"{one}/attach/ws", attach_ws),
+        Route("POST", f"{one}/wait", wait, cancellable=True),
+        Route("DELETE", "/containers/{name:.+}", remove),  # a link is removed by `container/alias`
+        Route("HEAD", f"{one}/archive", archive_stat),
+        Route("GET", f"{one}/archive", archive_get),
+        Route("PUT", f"{one}/archive", archive_put),
     ]
 
 

@@ -110,30 +110,25 @@ def summaries(images: Sequence[ImageSummary], version: Version, *, counted: bool
     return found
 
 
-class ImageRoutes:
-    """The handlers. `name` in a path is an image's id or reference."""
+def routes(backend: ImageBackend) -> list[Route]:
+    """The image endpoints over `backend`. `name` in a path is an image's id or reference."""
 
-    def __init__(self, backend: ImageBackend) -> None:
-        self._backend = backend
-
-    # --- images of this host ------------------------------------------------------------------------------------
-
-    async def list(self, request: web.Request) -> web.StreamResponse:
+    async def list_images(request: web.Request) -> web.StreamResponse:
         wanted = filters(request, FILTERS)
         version = version_of(request)
         gone = request[VERSION] is not None and version >= (1, 41)
         name = "" if gone else text(request, "filter")  # Shoal's older programs name no version
         shared = version >= (1, 42) and flag(request, "shared-size")
         manifests = version >= (1, 47) and boolean(request, "manifests")
-        found = self._backend.list(wanted, every=flag(request, "all"), name=name, shared=shared, manifests=manifests)
+        found = backend.list(wanted, every=flag(request, "all"), name=name, shared=shared, manifests=manifests)
         return reply(request, summaries(found, version))
 
-    async def inspect(self, request: web.Request) -> web.StreamResponse:
+    async def inspect(request: web.Request) -> web.StreamResponse:
         wanted = requested_platform(request, (1, 49))
         manifests = version_of(request) >= (1, 48) and boolean(request, "manifests")
         if wanted and manifests:
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
-        found = self._backend.inspect(_name(request), wanted, manifests=manifests)
+        found = backend.inspect(_name(request), wanted, manifests=manifests)
         if found.created is UNSET and version_of(request) < (1, 44):
             found.created = ZERO_TIME
         if request[VERSION] is not None and version_of(request) >= (1, 25):
@@ -142,63 +137,57 @@ class ImageRoutes:
             found.config = {key: value for key, value in found.config.items() if key not in _OF_CONTAINERS}
         return reply(request, found)
 
-    async def history(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, self._backend.history(_name(request), requested_platform(request, (1, 48))))
+    async def history(request: web.Request) -> web.StreamResponse:
+        return reply(request, backend.history(_name(request), requested_platform(request, (1, 48))))
 
-    async def tag(self, request: web.Request) -> web.StreamResponse:
-        await self._backend.tag(_name(request), text(request, "repo"), text(request, "tag"))
+    async def tag(request: web.Request) -> web.StreamResponse:
+        await backend.tag(_name(request), text(request, "repo"), text(request, "tag"))
         return empty(201)
 
-    async def remove(self, request: web.Request) -> web.StreamResponse:
+    async def remove(request: web.Request) -> web.StreamResponse:
         force, prune = flag(request, "force"), not flag(request, "noprune")
         platforms = requested_platforms(request, "platforms", (1, 50))
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
         platform = "".join(platforms)
-        return reply(request, await self._backend.remove(_name(request), force=force, prune=prune, platform=platform))
+        return reply(request, await backend.remove(_name(request), force=force, prune=prune, platform=platform))
 
-    async def prune(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, await self._backend.prune(filters(request)))
+    async def prune(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.prune(filters(request)))
 
-    # --- archives -----------------------------------------------------------------------------------------------
-
-    async def load(self, request: web.Request) -> web.StreamResponse:
+    async def load(request: web.Request) -> web.StreamResponse:
         quiet, platform = flag(request, "quiet"), requested_platform(request, (1, 48))
         body = request.content.iter_chunked(_CHUNK)
         # Clients of `load` look for an archive's error in the stream.
         return await streamed(
             request,
-            self._backend,
-            lambda report: self._backend.load(body, report, quiet=quiet, platform=platform),
+            backend,
+            lambda report: backend.load(body, report, quiet=quiet, platform=platform),
             in_stream=True,
         )
 
-    async def save_one(self, request: web.Request) -> web.StreamResponse:
-        return await self._save(request, [_name(request)])
+    async def save_one(request: web.Request) -> web.StreamResponse:
+        return await save(request, [_name(request)])
 
-    async def save_many(self, request: web.Request) -> web.StreamResponse:
-        return await self._save(request, request.query.getall("names", []))
+    async def save_many(request: web.Request) -> web.StreamResponse:
+        return await save(request, request.query.getall("names", []))
 
-    async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
+    async def save(request: web.Request, names: Sequence[str]) -> web.StreamResponse:
         platform = requested_platform(request, (1, 48))
         layout = version_of(request) >= (1, 25)
-        return await _tarball(request, self._backend.save(names, layout=layout, platform=platform))
+        return await _tarball(request, backend.save(names, layout=layout, platform=platform))
 
-
-def routes(backend: ImageBackend) -> list[Route]:
-    """The image endpoints over `backend`."""
-    on = ImageRoutes(backend)
     one = "/images/{name:.+}"
     return [
-        Route("GET", "/images/json", on.list),
-        Route("GET", "/images/get", on.save_many),
-        Route("POST", "/images/load", on.load, cancellable=True),
-        Route("POST", "/images/prune", on.prune),
-        Route("GET", f"{one}/json", on.inspect),
-        Route("GET", f"{one}/history", on.history),
-        Route("GET", f"{one}/get", on.save_one),
-        Route("POST", f"{one}/tag", on.tag),
-        Route("DELETE", one, on.remove),
+        Route("GET", "/images/json", list_images),
+        Route("GET", "/images/get", save_many),
+        Route("POST", "/images/load", load, cancellable=True),
+        Route("POST", "/images/prune", prune),
+        Route("GET", f"{one}/json", inspect),
+        Route("GET", f"{one}/history", history),
+        Route("GET", f"{one}/get", save_one),
+        Route("POST", f"{one}/tag", tag),
+        Route("DELETE", one, remove),
     ]
 
 

@@ -79,75 +79,64 @@ def not_automated(found: Sequence[SearchResult], *, automated_only: bool) -> lis
     return kept
 
 
-class RegistryRoutes:
-    """The handlers. `name` in a path is an image's reference."""
+def routes(backend: RegistryBackend, importer: ImportBackend, drives: Pushed) -> list[Route]:
+    """The endpoints over `backend`. `drives` runs the operations that stream progress."""
 
-    def __init__(self, backend: RegistryBackend, importer: ImportBackend, drives: Pushed) -> None:
-        self._backend = backend
-        self._importer = importer
-        self._drives = drives
-
-    async def create(self, request: web.Request) -> web.StreamResponse:
+    async def create(request: web.Request) -> web.StreamResponse:
         """Pull or import: the query decides."""
         image, source = text(request, "fromImage"), text(request, "fromSrc")
         if bool(image) == bool(source):
             raise InvalidArgument("exactly one of fromImage and fromSrc must be given")
         platform = text(request, "platform") if version_of(request) >= (1, 32) else ""
         if image:
-            return await self._pull(request, image, platform)
-        return await self._import(request, source, platform)
+            return await pull(request, image, platform)
+        return await import_image(request, source, platform)
 
-    async def _pull(self, request: web.Request, image: str, platform: str) -> web.StreamResponse:
+    async def pull(request: web.Request, image: str, platform: str) -> web.StreamResponse:
         tag, auth = text(request, "tag"), auth_config(request)
-        return await streamed(
-            request, self._drives, lambda report: self._backend.pull_tags(image, tag, auth, report, platform)
-        )
+        return await streamed(request, drives, lambda report: backend.pull_tags(image, tag, auth, report, platform))
 
-    async def push(self, request: web.Request) -> web.StreamResponse:
+    async def push(request: web.Request) -> web.StreamResponse:
         name, tag, auth = _name(request), text(request, "tag"), auth_config(request)
         platform = requested_platform(request, (1, 46))
         if platform:  # a missing one is a status, and no error in the stream
-            self._drives.inspect(f"{name}:{tag}" if tag else name, platform)
+            drives.inspect(f"{name}:{tag}" if tag else name, platform)
         announced = version_of(request) >= (1, 25)  # the document of 1.24 has a status for a missing image
         return await streamed(
             request,
-            self._drives,
-            lambda report: self._backend.push(name, tag, auth, report, announced=announced, platform=platform),
+            drives,
+            lambda report: backend.push(name, tag, auth, report, announced=announced, platform=platform),
         )
 
-    async def distribution(self, request: web.Request) -> web.StreamResponse:
-        return reply(request, await self._backend.distribution(_name(request), auth_config(request)))
+    async def distribution(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.distribution(_name(request), auth_config(request)))
 
-    async def search(self, request: web.Request) -> web.StreamResponse:
+    async def search(request: web.Request) -> web.StreamResponse:
         limit, wanted = integer(request, "limit") or SEARCH_LIMIT, dict(filters(request, SEARCH_FILTERS))
         nothing_automated = version_of(request) >= (1, 44)
         if nothing_automated and set(wanted.get("is-automated", ())) <= {"false", "0"}:
             wanted.pop("is-automated", None)
-        found = await self._backend.search(text(request, "term"), limit, wanted, auth_config(request))
+        found = await backend.search(text(request, "term"), limit, wanted, auth_config(request))
         if nothing_automated:
             found = not_automated(found, automated_only="is-automated" in wanted)
         return reply(request, found)
 
-    async def _import(self, request: web.Request, source: str, platform: str) -> web.StreamResponse:
+    async def import_image(request: web.Request, source: str, platform: str) -> web.StreamResponse:
         repository, tag = text(request, "repo"), text(request, "tag")
         reference = f"{repository}:{tag}" if repository and tag else repository
         changes, message = request.query.getall("changes", []), text(request, "message")
         body = request.content.iter_chunked(_CHUNK)
         return await streamed(
             request,
-            self._drives,
-            lambda report: self._importer.import_image(source, body, reference, message, changes, report, platform),
+            drives,
+            lambda report: importer.import_image(source, body, reference, message, changes, report, platform),
         )
 
-
-def routes(backend: RegistryBackend, importer: ImportBackend, drives: Pushed) -> list[Route]:
-    """The endpoints over `backend`. `drives` runs the operations that stream progress."""
-    on = RegistryRoutes(backend, importer, drives)
     return [
-        Route("GET", "/images/search", on.search),
-        Route("POST", "/images/create", on.create, cancellable=True),
-        Route("POST", "/images/{name:.+}/push", on.push, cancellable=True),
-        Route("GET", "/distribution/{name:.+}/json", on.distribution),
+        Route("GET", "/images/search", search),
+        Route("POST", "/images/create", create, cancellable=True),
+        Route("POST", "/images/{name:.+}/push", push, cancellable=True),
+        Route("GET", "/distribution/{name:.+}/json", distribution),
     ]
 
 

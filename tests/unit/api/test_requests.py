@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
-from types import CodeType, FunctionType, MethodType
+from types import CodeType, FunctionType
 from typing import Any
 from unittest.mock import MagicMock
 
@@ -66,9 +66,7 @@ class Reach:
         self._seen: set[Any] = set()
         self._follow(handler)
 
-    def _follow(self, found: Any, owner: Any = None) -> None:
-        if isinstance(found, MethodType):
-            found, owner = found.__func__, type(found.__self__)
+    def _follow(self, found: Any) -> None:
         if isinstance(found, str):
             self.texts.add(found)
         elif isinstance(found, tuple | list | frozenset | set | dict):
@@ -80,17 +78,16 @@ class Reach:
             self._seen.add(found)
             for cell in found.__closure__ or ():
                 self._follow(cell.cell_contents)
-            self._read(found.__code__, found.__globals__, owner)
+            self._read(found.__code__, found.__globals__)
 
-    def _read(self, code: CodeType, names: dict[str, Any], owner: Any) -> None:
+    def _read(self, code: CodeType, names: dict[str, Any]) -> None:
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
-                self._read(constant, names, owner)
+                self._read(constant, names)
             else:
                 self._follow(constant)
         for name in code.co_names:
             self._follow(names.get(name))
-            self._follow(inspect.getattr_static(owner, name, None), owner)
 
 
 def knows(kind: shapes.Type, path: list[str]) -> bool:
