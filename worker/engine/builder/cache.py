@@ -38,7 +38,7 @@ def find_cached(
         config = index.configs[image]
         if not index.images[image].built or config.container_config is None:
             continue
-        if (relabelled or not parent) and (config.architecture, config.variant) != platform[1:]:
+        if (relabelled or not parent) and (config.architecture, config.variant) != platform.machine:
             continue
         if key_of(config.container_config) == wanted and (config.created or "") >= best_time:
             best, best_time = image, config.created or ""

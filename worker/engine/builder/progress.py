@@ -127,7 +127,7 @@ class StagePosition(msgspec.Struct, frozen=True):
     @property
     def towards(self) -> str:
         """The title of a step that depends on the target: `linux/amd64->arm64`."""
-        return f"{self}->{'/'.join(filter(None, self.target[1:]))}" if self.target != self.platform else str(self)
+        return f"{self}->{'/'.join(filter(None, self.target.machine))}" if self.target != self.platform else str(self)
 
 
 class StepReporter:

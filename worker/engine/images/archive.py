@@ -28,7 +28,7 @@ from worker.engine.images.manifest import (
     choose_platform,
     parse_manifest,
 )
-from worker.engine.images.platforms import HOST, Platform
+from worker.engine.images.platforms import HOST
 from worker.engine.images.reference import Reference
 
 _NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
@@ -185,7 +185,7 @@ class Archive:
                 continue
             for entry in images:
                 assert entry.platform is not None, "the others were left out"
-                platform = Platform(entry.platform.os, entry.platform.architecture, entry.platform.variant).usual
+                platform = entry.platform.usual
                 image = self._oci_image(parse_manifest(self._read(self._blob(entry.digest))), names)
                 documents = self._documents(top, here, entry)
                 yield replace(image, platform=str(platform), index=descriptor.digest, documents=documents)

@@ -9,8 +9,9 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from worker.engine.files import limits
-from worker.engine.images import documents, platforms
+from worker.engine.images import documents
 from worker.engine.images import reference as references
+from worker.engine.images.platforms import Platform
 
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"
@@ -25,15 +26,7 @@ ACCEPTED = (DOCKER_MANIFEST, DOCKER_LIST, OCI_MANIFEST, OCI_INDEX)
 _FOREIGN = ("application/vnd.docker.image.rootfs.foreign", "application/vnd.oci.image.layer.nondistributable")
 
 
-class Platform(msgspec.Struct, kw_only=True):
-    architecture: str = ""
-    os: str = ""
-    os_version: str = msgspec.field(name="os.version", default="")
-    os_features: list[str] = msgspec.field(name="os.features", default=[])
-    variant: str = ""
-
-
-def described(platform: platforms.Platform) -> dict[str, str]:
+def described(platform: Platform) -> dict[str, str]:
     """A platform as indexes have it."""
     found = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
     return {key: value for key, value in found.items() if value}
@@ -49,7 +42,7 @@ class Descriptor(msgspec.Struct, kw_only=True):
     annotations: dict[str, str] | None = None
 
 
-def entry(digest: str, size: int, platform: platforms.Platform) -> dict[str, Any]:
+def entry(digest: str, size: int, platform: Platform) -> dict[str, Any]:
     """An image's OCI manifest, as an index names it."""
     return {"mediaType": OCI_MANIFEST, "digest": digest, "size": size, "platform": described(platform)}
 
@@ -119,13 +112,12 @@ def check_artifact(config: Descriptor, wanted: str) -> None:
     raise InvalidArgument(f'Encountered remote "{config.mediaType}"({kind}) when fetching')
 
 
-def choose_platform(manifests: Sequence[Descriptor], wanted: platforms.Platform) -> Descriptor:
+def choose_platform(manifests: Sequence[Descriptor], wanted: Platform) -> Descriptor:
     """The manifest of an index for a platform. Raises NotFound with Docker's text."""
     fitting = [
         (rank, at)
         for at, where in enumerate(descriptor.platform for descriptor in manifests)
-        if where is not None
-        and (rank := wanted.rank(platforms.Platform(where.os, where.architecture, where.variant))) is not None
+        if where is not None and (rank := wanted.rank(where)) is not None
     ]
     if fitting:
         return manifests[min(fitting)[1]]

@@ -29,8 +29,11 @@ def image_for(index: Index, text: str, platform: str) -> str:
     else:
         image = index.get(text)
         here = platform_of(index.configs[image])
-        own = "/".join(here[:2])
-        if here[:2] == wanted[:2]:  # a variant is not looked at, as with dockerd
+        own = f"{here.os}/{here.architecture}"
+        if (here.os, here.architecture) == (
+            wanted.os,
+            wanted.architecture,
+        ):  # a variant is not looked at, as with dockerd
             return image
     raise NotFound(
         f"image with reference {text} was found but its platform ({own}) does not match the specified platform "

@@ -5,7 +5,9 @@ from __future__ import annotations
 import platform
 import re
 from collections.abc import Mapping
-from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.wire.architectures import architecture_of
@@ -33,29 +35,38 @@ _NICKNAMES = {
 _COMPONENT = re.compile(r"[A-Za-z0-9_-]+")
 
 
-class Platform(NamedTuple):
-    os: str
-    architecture: str
+class Platform(msgspec.Struct, frozen=True):
+    """Also the `platform` of an index's entry, which may lack any field."""
+
+    os: str = ""
+    architecture: str = ""
     variant: str = ""
 
     def __str__(self) -> str:
-        return "/".join(filter(None, self))
+        return "/".join(filter(None, (self.os, *self.machine)))
+
+    @property
+    def machine(self) -> tuple[str, str]:
+        """Architecture and variant."""
+        return self.architecture, self.variant
 
     @property
     def full(self) -> Platform:
         """With the variant that is meant where none is named."""
-        return self if self.variant else self._replace(variant=_USUAL.get(self.architecture, ""))
+        return self if self.variant else replace(self, variant=_USUAL.get(self.architecture, ""))
 
     @property
     def usual(self) -> Platform:
         """In the words that builds and indexes use: without the variant that every such machine has."""
-        if self[1:] in (("arm64", "v8"), ("amd64", "v1")):
-            return self._replace(variant="")
+        if self.machine in (("arm64", "v8"), ("amd64", "v1")):
+            return replace(self, variant="")
         return self.full if self.architecture == "arm" else self
 
     def takes(self, other: Platform) -> bool:
         """Whether an image for `other` satisfies a request for this platform."""
-        return self[:2] == other[:2] and (not self.variant or other.variant in self.variants)
+        return (self.os, self.architecture) == (other.os, other.architecture) and (
+            not self.variant or other.variant in self.variants
+        )
 
     @property
     def variants(self) -> tuple[str, ...]:
@@ -77,7 +88,7 @@ class Platform(NamedTuple):
             return 0
         own = [(self.architecture, variant) for variant in self.variants]
         runs = [*own, *_OLDER.get(self.architecture, ())]
-        return runs.index(other[1:]) if other[1:] in runs else None
+        return runs.index(other.machine) if other.machine in runs else None
 
 
 def host_architecture() -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from msgspec import convert
+import msgspec
 
 from api.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unauthorized, Upstream
 from api.types.auth import AuthConfig
@@ -20,6 +20,21 @@ from worker.engine.registry.responses import RegistryError
 
 log = logging.getLogger(__name__)
 _KINDS: dict[int, type[ShoalError]] = {401: Unauthorized, 403: Forbidden, 404: NotFound}
+
+
+class _Declared(ContentPlatform, kw_only=True):
+    """Clients also get `os.version` and `os.features`, which the engine's `Platform` drops."""
+
+    architecture: str = ""
+    os: str = ""
+
+
+class _Entry(msgspec.Struct):
+    platform: _Declared | None = None
+
+
+class _Index(msgspec.Struct):
+    manifests: list[_Entry] = []
 
 
 async def distribution(reference: Reference, auth: AuthConfig | None, config: RegistryConfig) -> Distribution:
@@ -53,15 +68,16 @@ async def _ask(repository: Repository, reference: Reference) -> Distribution:
     manifest = parse_manifest(raw, media_type)
     return Distribution(
         descriptor=ContentDescriptor(media_type=manifest.mediaType or media_type, digest=digest, size=len(raw)),
-        platforms=await _platforms(repository, manifest),
+        platforms=await _platforms(repository, manifest, raw),
     )
 
 
-async def _platforms(repository: Repository, manifest: Manifest) -> list[ContentPlatform]:
+async def _platforms(repository: Repository, manifest: Manifest, document: bytes) -> list[ContentPlatform]:
     if manifest.config is None:
+        entries = documents.decode(document, _Index, "manifest").manifests
         return [
-            convert(one.platform, ContentPlatform, from_attributes=True)
-            for one in manifest.manifests
+            msgspec.convert(one.platform, ContentPlatform, from_attributes=True)
+            for one in entries
             if one.platform is not None
         ]
     try:

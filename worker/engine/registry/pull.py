@@ -191,8 +191,7 @@ class Puller:
         if manifest.is_index:
             chosen = choose_platform(manifest.manifests, platform)
             if chosen.platform is not None:
-                at = chosen.platform
-                where = str(Platform(at.os, at.architecture, at.variant).usual)
+                where = str(chosen.platform.usual)
             above, entries = raw, manifest.manifests
             raw, media_type, _digest = await content_store.manifest(chosen.digest)
             index = Indexed(above, raw, [each for each in entries if subject_of(each) == chosen.digest])

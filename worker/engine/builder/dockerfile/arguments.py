@@ -105,5 +105,6 @@ def automatic(build: Platform, target: Platform, stage: str) -> dict[str, str]:
     found = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):
         found[f"{prefix}PLATFORM"] = str(platform)
-        found[f"{prefix}OS"], found[f"{prefix}ARCH"], found[f"{prefix}VARIANT"] = platform
+        found[f"{prefix}OS"] = platform.os
+        found[f"{prefix}ARCH"], found[f"{prefix}VARIANT"] = platform.machine
     return found
