@@ -14,6 +14,8 @@ import re
 import ssl
 from pathlib import Path
 
+from base.libc import memfd_create
+
 CERTIFICATE = "CERTIFICATE"
 PRIVATE_KEY = "PRIVATE KEY"
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----(.*?)(?:-----END \1-----|(?=-----BEGIN )|\Z)", re.DOTALL)
@@ -71,7 +73,7 @@ def show(context: ssl.SSLContext, certificate: Path, key: Path | None = None) ->
     `trust` does."""
     content = read(certificate, CERTIFICATE) + read(key or certificate, PRIVATE_KEY)
     # OpenSSL reads certificates only from files; this file is in memory.
-    with os.fdopen(os.memfd_create("pem", os.MFD_CLOEXEC), "wb") as file:
+    with os.fdopen(memfd_create("pem"), "wb") as file:
         file.write(content)
         file.flush()
         try:

@@ -14,12 +14,13 @@ import struct
 from collections.abc import Iterable
 from enum import IntEnum
 
+from base.libc import check, libc
+
 _VERSION = 0x20080522
 """The kernel's structures with 64 bits."""
 _SET_DEATH_SIGNAL, _SET_NO_NEW_PRIVILEGES, _DROP_FROM_BOUNDING = 1, 38, 24
 _NEW_IPC, _NEW_NETWORK = 0x08000000, 0x40000000
 _LAST = 63
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Capability(IntEnum):
@@ -82,7 +83,7 @@ def renounce(user: int, root: str, *, network: bool) -> None:
     Raises OSError.
     """
     parent = os.getppid()
-    _checked("unshare", _libc.unshare(_NEW_IPC if network else _NEW_IPC | _NEW_NETWORK))
+    check(libc.unshare(_NEW_IPC if network else _NEW_IPC | _NEW_NETWORK), "unshare")
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:
         file.write("0")  # the parent may be spared when memory is short, this process is not
     os.chroot(root)
@@ -91,7 +92,7 @@ def renounce(user: int, root: str, *, network: bool) -> None:
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
     become(user)
     # Last, because a change of the user clears the signal.
-    _checked("prctl", _libc.prctl(_SET_DEATH_SIGNAL, signal.SIGKILL, 0, 0, 0))
+    check(libc.prctl(_SET_DEATH_SIGNAL, signal.SIGKILL, 0, 0, 0), "prctl")
     if os.getppid() != parent:
         raise ProcessLookupError("the parent has ended")
 
@@ -99,21 +100,15 @@ def renounce(user: int, root: str, *, network: bool) -> None:
 def _bound(wanted: Iterable[Capability]) -> None:
     """For this process and all that it starts."""
     for number in set(range(_LAST + 1)) - set(wanted):
-        _libc.prctl(_DROP_FROM_BOUNDING, number, 0, 0, 0)  # fails for numbers that this kernel does not have
-    _checked("prctl", _libc.prctl(_SET_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
+        libc.prctl(_DROP_FROM_BOUNDING, number, 0, 0, 0)  # fails for numbers that this kernel does not have
+    check(libc.prctl(_SET_NO_NEW_PRIVILEGES, 1, 0, 0, 0), "prctl")
 
 
 def _reduce(wanted: Iterable[Capability]) -> None:
     head = struct.pack("Ii", _VERSION, 0)
     now = ctypes.create_string_buffer(24)
-    _checked("capget", _libc.capget(head, now))
+    check(libc.capget(head, now), "capget")
     low, _, _, high, _, _ = struct.unpack("6I", now.raw)
     mask = (low | high << 32) & sum(1 << number for number in set(wanted))
     low, high = mask & 0xFFFFFFFF, mask >> 32
-    _checked("capset", _libc.capset(head, struct.pack("6I", low, low, 0, high, high, 0)))
-
-
-def _checked(call: str, answer: int) -> None:
-    if answer != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{call}: {os.strerror(number)}")
+    check(libc.capset(head, struct.pack("6I", low, low, 0, high, high, 0)), "capset")

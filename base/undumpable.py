@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import ctypes
+from base.libc import libc
 
 PR_SET_DUMPABLE = 4
 
 
 def leave_no_core() -> None:
     """From now on. Programs started by this process are not affected."""
-    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
+    libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)

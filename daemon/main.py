@@ -199,8 +199,9 @@ def _nothing() -> None:
 
 
 def _watch_children_by_pidfd(loop: asyncio.AbstractEventLoop) -> None:
-    """Python 3.12 does so by itself; earlier versions would start a thread for every child."""
-    if sys.version_info < (3, 12):
+    """Python 3.12 does so by itself; earlier versions would start a thread for every child. A build
+    without `os.pidfd_open` keeps the threads."""
+    if sys.version_info < (3, 12) and hasattr(os, "pidfd_open"):
         watcher = asyncio.PidfdChildWatcher()
         watcher.attach_loop(loop)
         asyncio.set_child_watcher(watcher)

@@ -10,14 +10,14 @@ import ctypes
 import errno
 import os
 
+from base.libc import check, libc
+
 _SYS_OPENAT2 = 437
 """The same number on every architecture (linux/unistd, since 5.6)."""
 _RESOLVE_NO_MAGICLINKS = 0x02
 _RESOLVE_BENEATH = 0x08
 _RESOLVE_IN_ROOT = 0x10
 _TRIES = 64
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _OpenHow(ctypes.Structure):
@@ -49,7 +49,7 @@ def _open(root: int, path: str, flags: int, mode: int, resolve: int) -> int:
     how = _OpenHow(flags | os.O_CLOEXEC, mode, resolve | _RESOLVE_NO_MAGICLINKS)
     encoded = os.fsencode(path or ".")
     for _ in range(_TRIES):
-        fd: int = _libc.syscall(
+        fd: int = libc.syscall(
             ctypes.c_long(_SYS_OPENAT2), ctypes.c_int(root), encoded, ctypes.byref(how), ctypes.c_size_t(24)
         )
         if fd >= 0:
@@ -68,6 +68,4 @@ def open_directory(root: int, path: str) -> int:
 
 def sync_filesystem(fd: int) -> None:
     """syncfs(2): puts all written data of `fd`'s file system on disk."""
-    if _libc.syncfs(ctypes.c_int(fd)) != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code))
+    check(libc.syncfs(ctypes.c_int(fd)))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import ctypes
 
-_libc = ctypes.CDLL(None, use_errno=True)
+from base.libc import libc
+
 _WRITE = 2
 LONG = 64 * 1024
 """Shorter files are not worth a call each."""
@@ -13,4 +14,4 @@ LONG = 64 * 1024
 def begin_writeback(fd: int) -> None:
     """sync_file_range(2) without waiting. On systems without this call the sync does all the work: nothing is
     raised."""
-    _libc.sync_file_range(ctypes.c_int(fd), ctypes.c_int64(0), ctypes.c_int64(0), ctypes.c_uint(_WRITE))
+    libc.sync_file_range(ctypes.c_int(fd), ctypes.c_int64(0), ctypes.c_int64(0), ctypes.c_uint(_WRITE))

@@ -10,6 +10,8 @@ from __future__ import annotations
 import fcntl
 import os
 
+from base.libc import MFD_ALLOW_SEALING, MFD_CLOEXEC, memfd_create
+
 MFD_EXEC = 0x10
 """Asked for since Linux 6.3, unknown before."""
 F_ADD_SEALS = 1033
@@ -43,8 +45,8 @@ def _find(program: str) -> str:
 
 
 def _memory_file(name: str) -> int:
-    flags = os.MFD_ALLOW_SEALING | os.MFD_CLOEXEC
+    flags = MFD_ALLOW_SEALING | MFD_CLOEXEC
     try:
-        return os.memfd_create(name, flags | MFD_EXEC)
+        return memfd_create(name, flags | MFD_EXEC)
     except OSError:
-        return os.memfd_create(name, flags)
+        return memfd_create(name, flags)

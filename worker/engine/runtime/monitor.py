@@ -8,7 +8,6 @@ notified, and safe from a power cut, too, if no daemon can write the end down.
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import socket
@@ -17,6 +16,7 @@ import traceback
 from typing import Any, NoReturn
 
 from base import smallfiles
+from base.libc import check, libc
 from worker.engine.logs.jsonfile import JsonFileLog
 from worker.engine.runtime import exitfile, fastpath, frames
 from worker.engine.runtime.attachers import Connection
@@ -30,7 +30,6 @@ DRAIN_SECONDS = 1.0
 LEAVE_SECONDS = 10.0
 PR_SET_CHILD_SUBREAPER = 36
 _OOM_SCORE = "/proc/self/oom_score_adj"
-_prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
 def main(plan: dict[str, Any], program: str, connection: socket.socket, null: int) -> NoReturn:
@@ -62,8 +61,7 @@ def _detach_from_daemon() -> None:
 def adopt_orphans() -> None:
     """Orphans among the descendants become this process's children, and are reaped. An unreaped orphan would keep its
     container from ending, and pid 1 may be a daemon without any knowledge of the orphan."""
-    if _prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), "prctl(PR_SET_CHILD_SUBREAPER)")
+    check(libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0), "prctl(PR_SET_CHILD_SUBREAPER)")
 
 
 def last_message(log: str) -> str:

@@ -14,12 +14,13 @@ import ctypes
 import os
 import threading
 
+from base.libc import check, libc
+
 _NEWNS = 0x20000
 _BIND, _REMOUNT, _RDONLY, _REC, _PRIVATE = 4096, 32, 1, 16384, 1 << 18
 _DETACH = 2
 _PATH = b"/sys"
 """Every host has this directory. The namespace sees another one there."""
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def opened() -> int:
@@ -62,6 +63,4 @@ def _mount(source: bytes, target: bytes, flags: int, kind: bytes | None = None) 
 
 
 def _call(name: str, *arguments: object) -> None:
-    if getattr(_libc, name)(*arguments) != 0:
-        error = ctypes.get_errno()
-        raise OSError(error, f"{name}: {os.strerror(error)}")
+    check(getattr(libc, name)(*arguments), name)

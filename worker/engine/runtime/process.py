@@ -7,7 +7,6 @@ import base64
 import contextlib
 import json
 import os
-import signal as signals
 import socket
 from collections import deque
 from collections.abc import AsyncIterator, Callable
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from api.errors import Conflict, Internal, NotFound
+from base.libc import pidfd_open, pidfd_send_signal
 from worker.engine.interfaces import Exit, LogEnd
 from worker.engine.runtime import frames
 
@@ -101,7 +101,7 @@ class MonitoredProcess(asyncio.Protocol):
     def _set_pid(self, pid: int) -> None:
         self.pid = pid
         try:
-            self._pidfd = os.pidfd_open(pid)
+            self._pidfd = pidfd_open(pid)
         except OSError:
             pass  # the process has ended already; the exit is on its way
         _resolve(self._ready, "")
@@ -145,7 +145,7 @@ class MonitoredProcess(asyncio.Protocol):
         if self._pidfd < 0:
             raise NotFound("no process runs")
         try:
-            signals.pidfd_send_signal(self._pidfd, signal)
+            pidfd_send_signal(self._pidfd, signal)
         except ProcessLookupError:
             raise NotFound("no process runs") from None
 

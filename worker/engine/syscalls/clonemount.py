@@ -7,10 +7,10 @@ path can mean an entry of the host.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import threading
 
+from base.libc import check, libc, syscall
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
 
 CLONE_FS, CLONE_NEWNS = 0x00000200, 0x00020000
@@ -18,7 +18,6 @@ _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
 _OPEN_TREE_CLONE = 1
 _AT_FDCWD = -100
 _MOVE_MOUNT_F_EMPTY_PATH = 0x04
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bool = False) -> None:
@@ -50,30 +49,23 @@ def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> Non
     try:
         target = os.open(f"/proc/{other}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
         try:
-            _check("unshare(CLONE_FS)", _libc.unshare(CLONE_FS))
-            _check("setns", _libc.setns(source, CLONE_NEWNS))
+            check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
+            check(libc.setns(source, CLONE_NEWNS), "setns")
             name = os.fsencode(path)
             flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
-            tree = _check(f"open_tree {path}", _libc.syscall(ctypes.c_long(_OPEN_TREE), _AT_FDCWD, name, flags))
+            tree = syscall(f"open_tree {path}", _OPEN_TREE, _AT_FDCWD, name, flags)
             try:
                 if readonly:
                     make_readonly(tree)
-                _check("setns", _libc.setns(target, CLONE_NEWNS))
+                check(libc.setns(target, CLONE_NEWNS), "setns")
                 location = os.fsencode(at or path)
                 if at:
-                    _libc.umount2(location, MNT_DETACH)
+                    libc.umount2(location, MNT_DETACH)
                 arguments = (tree, b"", _AT_FDCWD, location, _MOVE_MOUNT_F_EMPTY_PATH)
-                _check(f"move_mount {at or path}", _libc.syscall(ctypes.c_long(_MOVE_MOUNT), *arguments))
+                syscall(f"move_mount {at or path}", _MOVE_MOUNT, *arguments)
             finally:
                 os.close(tree)
         finally:
             os.close(target)
     finally:
         os.close(source)
-
-
-def _check(what: str, result: int) -> int:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")
-    return result

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import os
 import struct
 from collections.abc import Iterator
@@ -16,11 +15,11 @@ from pathlib import Path
 
 import msgspec
 
+from base.libc import check, libc
+
 _MODIFY, _MOVED_TO, _CREATE = 0x002, 0x080, 0x100
 _EVENT = struct.Struct("iIII")
 READ_BYTES = 64 * 1024
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _Watch(msgspec.Struct):
@@ -56,12 +55,12 @@ class Directories:
 
     def _add(self, directory: Path, event: asyncio.Event) -> None:
         if self._fd < 0:
-            self._fd = _check(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+            self._fd = check(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
             asyncio.get_running_loop().add_reader(self._fd, self._changed)
         if directory not in self._watches:
             try:
                 mask = _MODIFY | _MOVED_TO | _CREATE
-                number = _check(_libc.inotify_add_watch(self._fd, os.fsencode(directory), mask))
+                number = check(libc.inotify_add_watch(self._fd, os.fsencode(directory), mask))
             except OSError:
                 self._close_if_unused()
                 raise
@@ -73,7 +72,7 @@ class Directories:
         found.readers.discard(event)
         if not found.readers:
             del self._watches[directory]
-            _libc.inotify_rm_watch(self._fd, found.number)  # fails when the directory is gone: so is the watch
+            libc.inotify_rm_watch(self._fd, found.number)  # fails when the directory is gone: so is the watch
             self._close_if_unused()
 
     def _close_if_unused(self) -> None:
@@ -97,10 +96,3 @@ class Directories:
             if watch.number in numbers or -1 in numbers:  # -1: the queue was full, and some events were dropped
                 for event in watch.readers:
                     event.set()
-
-
-def _check(result: int) -> int:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-    return result

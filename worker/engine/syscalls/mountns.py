@@ -8,9 +8,10 @@ plugins are visible only there. On hosts with pure v1 or v2 cgroups nothing is d
 
 from __future__ import annotations
 
-import ctypes
 import os
 from pathlib import Path
+
+from base.libc import last_error, libc
 
 CLONE_NEWNS = 0x00020000
 MS_REC, MS_SLAVE = 0x4000, 0x80000
@@ -19,7 +20,6 @@ MNT_DETACH = 2
 UNIFIED = Path("/sys/fs/cgroup/unified")
 MONITORS = ("m/*/monitor.pid", "p/m/*/monitor.pid")
 """Of containers and of plugins, below the exec root."""
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
@@ -36,16 +36,16 @@ def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
         return _join(monitor)
     if not is_hybrid():
         return False
-    if _libc.unshare(CLONE_NEWNS) != 0:
-        raise _error("unshare(CLONE_NEWNS)")
+    if libc.unshare(CLONE_NEWNS) != 0:
+        raise last_error("unshare(CLONE_NEWNS)")
     # Mounts of the machine still arrive here, ours stay here.
-    if _libc.mount(b"none", b"/", None, MS_REC | MS_SLAVE, None) != 0:
-        raise _error("mount(MS_SLAVE) /")
-    if _libc.umount2(os.fsencode(UNIFIED), MNT_DETACH) != 0:
-        raise _error(f"umount {UNIFIED}")
+    if libc.mount(b"none", b"/", None, MS_REC | MS_SLAVE, None) != 0:
+        raise last_error("mount(MS_SLAVE) /")
+    if libc.umount2(os.fsencode(UNIFIED), MNT_DETACH) != 0:
+        raise last_error(f"umount {UNIFIED}")
     # crun takes this path for the v2 hierarchy and makes plain directories there: a tmpfs of our own holds them.
-    if _libc.mount(b"tmpfs", os.fsencode(UNIFIED), b"tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, b"mode=755") != 0:
-        raise _error(f"mount(tmpfs) {UNIFIED}")
+    if libc.mount(b"tmpfs", os.fsencode(UNIFIED), b"tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, b"mode=755") != 0:
+        raise last_error(f"mount(tmpfs) {UNIFIED}")
     return True
 
 
@@ -71,13 +71,8 @@ def _live_monitor(exec_root: Path) -> int | None:
 def _join(pid: int) -> bool:
     fd = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if _libc.setns(fd, CLONE_NEWNS) != 0:
-            raise _error(f"setns of process {pid}")
+        if libc.setns(fd, CLONE_NEWNS) != 0:
+            raise last_error(f"setns of process {pid}")
     finally:
         os.close(fd)
     return True
-
-
-def _error(what: str) -> OSError:
-    number = ctypes.get_errno()
-    return OSError(number, f"{what}: {os.strerror(number)}")

@@ -13,6 +13,8 @@ import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from base.libc import last_error, libc, syscall
+
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
 MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
 _LIMITS = ((MS_RDONLY, "ro"), (MS_NOSUID, "nosuid"), (MS_NODEV, "nodev"), (MS_NOEXEC, "noexec"))
@@ -32,7 +34,6 @@ _CLONE_FS = 0x200
 _MOUNT_SETATTR = 442  # the same on every architecture
 _AT_RECURSIVE, _AT_EMPTY_PATH = 0x8000, 0x1000
 _MOUNT_ATTR_RDONLY = 1
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class MountAttr(ctypes.Structure):
@@ -65,7 +66,7 @@ def overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target
 
 
 def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
-    context = call(f"fsopen(overlay) for {target}", _FSOPEN, b"overlay", _FSOPEN_CLOEXEC)
+    context = syscall(f"fsopen(overlay) for {target}", _FSOPEN, b"overlay", _FSOPEN_CLOEXEC)
     try:
         for path in top_first:
             _set(context, "lowerdir+", path)
@@ -75,12 +76,12 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
                 _set(context, option, os.fspath(location).replace("\\", "\\\\"))
         for option in _WHOLE_UPPER:
             _set(context, option, "off")
-        call(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
-        mount = call(f"fsmount for {target}", _FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
+        syscall(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
+        mount = syscall(f"fsmount for {target}", _FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
     finally:
         os.close(context)
     try:
-        call(
+        syscall(
             f"move_mount to {target}",
             *(_MOVE_MOUNT, mount, b"", _AT_FDCWD, os.fsencode(target), _MOVE_MOUNT_F_EMPTY_PATH),
         )
@@ -89,7 +90,7 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
 
 
 def _set(context: int, key: str, value: str) -> None:
-    call(f"{key}={value}", _FSCONFIG, context, _FSCONFIG_SET_STRING, key.encode(), os.fsencode(value), 0)
+    syscall(f"{key}={value}", _FSCONFIG, context, _FSCONFIG_SET_STRING, key.encode(), os.fsencode(value), 0)
 
 
 def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
@@ -98,8 +99,8 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
 
     Changes the working directory of the calling thread alone. The thread has to end afterwards.
     """
-    if _libc.unshare(_CLONE_FS) != 0:
-        raise failure("unshare(CLONE_FS)")
+    if libc.unshare(_CLONE_FS) != 0:
+        raise last_error("unshare(CLONE_FS)")
     opened: list[int] = []
     try:
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
@@ -136,7 +137,7 @@ def _in_thread_of_its_own(work: Callable[[], None]) -> None:
 
 def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, options: str = "") -> None:
     """mount(2), unchanged."""
-    result = _libc.mount(
+    result = libc.mount(
         os.fsencode(source),
         os.fsencode(target),
         kind.encode() if kind else None,
@@ -144,7 +145,7 @@ def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, op
         options.encode() if options else None,
     )
     if result != 0:
-        raise failure(f"mount {source} on", target)
+        raise last_error(f"mount {source} on", target)
 
 
 def bind(source: Path, target: Path, *, readonly: bool = False, recursive: bool = True) -> None:
@@ -172,7 +173,7 @@ def make_readonly(tree: int, *, below: bool = False) -> None:
     """`tree`: the descriptor of a mount that is attached nowhere yet. `below`: also all mounts below it."""
     attributes = MountAttr(attr_set=_MOUNT_ATTR_RDONLY)
     flags = _AT_EMPTY_PATH | (_AT_RECURSIVE if below else 0)
-    call(
+    syscall(
         "mount_setattr",
         _MOUNT_SETATTR,
         tree,
@@ -201,11 +202,11 @@ def umount(target: Path, *, lazy: bool = True) -> bool:
     Returns:
         False if nothing was mounted there (or the path is missing).
     """
-    if _libc.umount2(os.fsencode(target), MNT_DETACH if lazy else 0) == 0:
+    if libc.umount2(os.fsencode(target), MNT_DETACH if lazy else 0) == 0:
         return True
     if ctypes.get_errno() in (errno.EINVAL, errno.ENOENT):
         return False
-    raise failure("umount", target)
+    raise last_error("umount", target)
 
 
 def mount_points() -> list[Path]:
@@ -229,19 +230,3 @@ def propagation_of(path: Path) -> tuple[Path, str]:
 
 def _unescaped(field: bytes) -> bytes:
     return re.sub(rb"\\([0-7]{3})", lambda match: bytes([int(match[1], 8)]), field)
-
-
-def call(what: str, number: int, *arguments: object) -> int:
-    """A system call by its number. Raises OSError."""
-    result: int = _libc.syscall(ctypes.c_long(number), *arguments)
-    if result < 0:
-        raise failure(what)
-    return result
-
-
-def failure(what: str, path: Path | None = None) -> OSError:
-    """The error of the C library's last call in this thread."""
-    number = ctypes.get_errno()
-    if path is None:
-        return OSError(number, f"{what}: {os.strerror(number)}")
-    return OSError(number, f"{what} {path}: {os.strerror(number)}", os.fspath(path))

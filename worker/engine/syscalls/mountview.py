@@ -7,7 +7,6 @@ by processes of the container are not seen, and no path leads out, because there
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import threading
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from base.libc import last_error, libc, syscall
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
 
@@ -25,7 +25,6 @@ _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
 _OPEN_TREE_CLONE, _OPEN_TREE_CLOEXEC = 1, os.O_CLOEXEC
 _AT_FDCWD, _AT_RECURSIVE = -100, 0x8000
 _MOVE_MOUNT_F_EMPTY_PATH, _MOVE_MOUNT_T_EMPTY_PATH = 0x04, 0x40
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Graft(msgspec.Struct, frozen=True):
@@ -77,8 +76,8 @@ def open_view(root: Path, grafts: Sequence[Graft], *, readonly: bool = False) ->
 
 
 def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
-    if _libc.unshare(CLONE_NEWNS) != 0:
-        raise mounts.failure("unshare(CLONE_NEWNS)")
+    if libc.unshare(CLONE_NEWNS) != 0:
+        raise last_error("unshare(CLONE_NEWNS)")
     namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
         mounts.make_private(Path("/"), recursive=True)
@@ -105,12 +104,12 @@ def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
         return None
     try:
         flags = _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_RECURSIVE
-        tree = mounts.call(f"open_tree {graft.source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(graft.source), flags)
+        tree = syscall(f"open_tree {graft.source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(graft.source), flags)
         try:
             if graft.readonly:
                 mounts.make_readonly(tree, below=True)
             flags = _MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_EMPTY_PATH
-            mounts.call(f"move_mount to {graft.target}", _MOVE_MOUNT, tree, b"", target, b"", flags)
+            syscall(f"move_mount to {graft.target}", _MOVE_MOUNT, tree, b"", target, b"", flags)
             found = os.fstat(tree)
             return found.st_dev, found.st_ino
         except NotADirectoryError:
@@ -127,7 +126,7 @@ def _leave_the_rest(top: int) -> None:
     number = _PIVOT_ROOT.get(os.uname().machine)
     if number is None:
         raise OSError(errno.ENOSYS, "pivot_root is not known on this architecture")
-    mounts.call("pivot_root", number, b".", b".")
+    syscall("pivot_root", number, b".", b".")
     # The old root now lies over the new root at the same place.
-    if _libc.umount2(b".", mounts.MNT_DETACH) != 0:
-        raise mounts.failure("umount of the old root")
+    if libc.umount2(b".", mounts.MNT_DETACH) != 0:
+        raise last_error("umount of the old root")

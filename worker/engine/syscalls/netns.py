@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
+from base.libc import libc
 from worker.engine.syscalls import userns
 
 T = TypeVar("T")
@@ -21,9 +22,6 @@ CLONE_NEWNET = 0x40000000
 _MS_BIND = 0x1000
 _MNT_DETACH = 2
 _NSFS_MAGIC = 0x6E736673
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_libc.mount.argtypes = [ctypes.c_char_p, ctypes.c_char_p, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_char_p]
 
 
 def _check(result: int, what: str) -> None:
@@ -60,7 +58,7 @@ def create(path: Path, owner: Path | None = None) -> None:
     path.touch(mode=0o444, exist_ok=False)
 
     def make() -> None:
-        _check(_libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
         _bind(b"/proc/thread-self/ns/net", path)
 
     try:
@@ -75,7 +73,7 @@ def create(path: Path, owner: Path | None = None) -> None:
 
 
 def _bind(source: bytes, path: Path) -> None:
-    _check(_libc.mount(source, os.fsencode(path), b"none", _MS_BIND, None), str(path))
+    _check(libc.mount(source, os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None), str(path))
 
 
 def keep(pid: int, path: Path) -> None:
@@ -100,14 +98,14 @@ def remove(path: Path) -> None:
     """Let go of the namespace under `path`; the kernel frees the namespace with its last process. Idempotent.
     Blocking."""
     while is_namespace(path):
-        _check(_libc.umount2(os.fsencode(path), _MNT_DETACH), str(path))
+        _check(libc.umount2(os.fsencode(path), _MNT_DETACH), str(path))
     path.unlink(missing_ok=True)
 
 
 def is_namespace(path: Path) -> bool:
     """Whether a namespace is mounted at `path`."""
     buffer = ctypes.create_string_buffer(256)  # struct statfs; f_type comes first
-    if _libc.statfs(os.fsencode(path), buffer) != 0:
+    if libc.statfs(os.fsencode(path), buffer) != 0:
         return False
     return int(ctypes.c_long.from_buffer(buffer).value) == _NSFS_MAGIC
 
@@ -136,7 +134,7 @@ def call(path: Path, work: Callable[[], T]) -> T:
     def body() -> T:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            _check(_libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
+            _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
         finally:
             os.close(descriptor)
         return work()
@@ -148,7 +146,7 @@ def in_new(work: Callable[[], T]) -> T:
     """Run `work` in a new namespace, which lasts as long as its sockets and threads."""
 
     def body() -> T:
-        _check(_libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
         return work()
 
     return _in_thread(body)

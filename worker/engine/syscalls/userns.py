@@ -13,6 +13,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from base.libc import last_error, libc, syscall
 from worker.engine.idmap import IdMap, Range
 from worker.engine.syscalls import mounts
 
@@ -21,7 +22,6 @@ _OPEN_TREE_CLONE, _AT_FDCWD, _AT_EMPTY_PATH, _MOVE_MOUNT_F_EMPTY_PATH = 1, -100,
 _MOUNT_ATTR_IDMAP = 0x00100000
 _PR_GET_SECUREBITS, _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 27, 28, 4
 _TIMEOUT_S = 10.0
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def create(path: Path, ids: IdMap) -> None:
@@ -75,15 +75,15 @@ def show_mapped(source: Path, target: Path, namespace: Path) -> None:
     descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
         flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
-        tree = mounts.call(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)
+        tree = syscall(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)
         try:
             attributes = mounts.MountAttr(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=descriptor)
             size = ctypes.c_size_t(ctypes.sizeof(attributes))
-            mounts.call(
+            syscall(
                 f"mount_setattr {source}", _MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH, ctypes.byref(attributes), size
             )
             path = os.fsencode(target)
-            mounts.call(f"move_mount {target}", _MOVE_MOUNT, tree, b"", _AT_FDCWD, path, _MOVE_MOUNT_F_EMPTY_PATH)
+            syscall(f"move_mount {target}", _MOVE_MOUNT, tree, b"", _AT_FDCWD, path, _MOVE_MOUNT_F_EMPTY_PATH)
         finally:
             os.close(tree)
     finally:
@@ -93,14 +93,14 @@ def show_mapped(source: Path, target: Path, namespace: Path) -> None:
 @contextlib.contextmanager
 def making_files_as(uid: int, gid: int) -> Iterator[None]:
     """For the length of a block, files made by this thread belong to another user; the thread keeps all its rights."""
-    before = _libc.prctl(_PR_GET_SECUREBITS, 0, 0, 0, 0)
-    if _libc.prctl(_PR_SET_SECUREBITS, before | _NO_SETUID_FIXUP, 0, 0, 0) != 0:
-        raise mounts.failure("prctl(PR_SET_SECUREBITS)")
+    before = libc.prctl(_PR_GET_SECUREBITS, 0, 0, 0, 0)
+    if libc.prctl(_PR_SET_SECUREBITS, before | _NO_SETUID_FIXUP, 0, 0, 0) != 0:
+        raise last_error("prctl(PR_SET_SECUREBITS)")
     try:
-        _libc.setfsgid(gid)
-        _libc.setfsuid(uid)
+        libc.setfsgid(gid)
+        libc.setfsuid(uid)
         yield
     finally:
-        _libc.setfsuid(0)
-        _libc.setfsgid(0)
-        _libc.prctl(_PR_SET_SECUREBITS, before, 0, 0, 0)
+        libc.setfsuid(0)
+        libc.setfsgid(0)
+        libc.prctl(_PR_SET_SECUREBITS, before, 0, 0, 0)

@@ -6,7 +6,6 @@ The kernel reports no changes of these tables. `state` is cheap and differs afte
 from __future__ import annotations
 
 import ctypes
-import os
 import re
 import shutil
 import socket
@@ -15,6 +14,7 @@ import subprocess
 from pathlib import Path
 
 from api.errors import Internal
+from base.libc import check, libc
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 
 _NAMES = {"ip": Path("/proc/thread-self/net/ip_tables_names"), "ip6": Path("/proc/thread-self/net/ip6_tables_names")}
@@ -103,7 +103,5 @@ def state(foreign_chain: ForeignChain) -> bytes:
     buffer = ctypes.create_string_buffer(struct.pack("32s52x", foreign_chain.table.encode()), _INFO_BYTES)
     size = ctypes.c_uint32(_INFO_BYTES)
     with socket.socket(family, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.IPPROTO_RAW) as asking:
-        library = ctypes.CDLL(None, use_errno=True)
-        if library.getsockopt(asking.fileno(), level, _GET_INFO, buffer, ctypes.byref(size)):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        check(libc.getsockopt(asking.fileno(), level, _GET_INFO, buffer, ctypes.byref(size)))
     return buffer.raw

@@ -21,6 +21,11 @@ import struct
 import sys
 import threading
 
+if __name__ == "__main__":
+    sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
+
+from base.libc import check, libc
+
 TEXT, JSON = 0, 1
 """Request types: the format of the commands' output."""
 OK, FAILED = 0, 1
@@ -72,7 +77,6 @@ class _Server:
     """Serves each context in a new thread, because a network namespace is a property of a thread."""
 
     def __init__(self) -> None:
-        self._libc = ctypes.CDLL(None, use_errno=True)
         self._library: ctypes.CDLL | None = None
         self._free_slots = threading.Semaphore(CONTEXTS_MAX)
 
@@ -81,8 +85,8 @@ class _Server:
         try:
             # setns() needs privileges even for the current namespace, and `shoald doctor` may run without them.
             current = os.path.samestat(os.fstat(namespace), os.stat("/proc/thread-self/ns/net"))
-            if not current and self._libc.setns(namespace, _CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+            if not current:
+                check(libc.setns(namespace, _CLONE_NEWNET))
         finally:
             os.close(namespace)
 

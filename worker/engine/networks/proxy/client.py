@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from api.errors import Internal
+from base.libc import pidfd_open, pidfd_send_signal
 from base.offload import Pool
 from worker.engine.networks.proxy.channel import Channel, Message
 from worker.engine.networks.proxy.table import Entry
@@ -64,7 +65,7 @@ class Link:
             connection.connect(str(path))
             peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
             self.pid: int = _CREDENTIALS.unpack(peer)[0]
-            self.pidfd = os.pidfd_open(self.pid)
+            self.pidfd = pidfd_open(self.pid)
         except BaseException:
             connection.close()
             raise
@@ -274,7 +275,7 @@ class ProxyClient:
         except (OSError, ValueError, LookupError) as error:
             if isinstance(error, TimeoutError) and link.path in self._silent:
                 log.error("relay does not answer and is killed pid=%d", link.pid)
-                signal.pidfd_send_signal(link.pidfd, signal.SIGKILL)
+                pidfd_send_signal(link.pidfd, signal.SIGKILL)
             self._silent.add(link.path)
             self._forget(link)
             raise Internal(f"relay with pid {link.pid}: {error}") from error

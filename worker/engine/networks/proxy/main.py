@@ -13,7 +13,6 @@ which reaches the tasks of every host.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import random
 import resource
@@ -28,6 +27,7 @@ from typing import Any
 
 sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
 
+from base.libc import check, libc
 from base.privileges import Capability, keep
 from worker.engine.networks.proxy.channel import Channel, Message
 from worker.engine.networks.proxy.datagrams import Datagrams
@@ -293,8 +293,7 @@ def _raise_limit() -> int:
 
 def _enter(namespace: int) -> None:
     """Enter a network namespace. New sockets belong to this namespace; existing sockets stay in theirs."""
-    if ctypes.CDLL(None, use_errno=True).setns(namespace, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+    check(libc.setns(namespace, CLONE_NEWNET), "setns")
 
 
 def main(path: str, version: str) -> None:

@@ -1,0 +1,53 @@
+"""The process's one handle of the C library, and the system calls that some builds of Python lack.
+
+Python has a function such as `os.pidfd_open` only if the C library and kernel headers on its build machine had it.
+conda-forge's and uv's builds target old systems, so they lack functions that the running kernel has.
+
+Standard library only, and no other module of the project: the zygote, monitors and other helper processes import it.
+Do not set `argtypes` or `restype` on the shared handle; pass `ctypes` values instead.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+libc = ctypes.CDLL(None, use_errno=True)
+
+MFD_CLOEXEC, MFD_ALLOW_SEALING = 1, 2
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # numbers from 424 on are the same on every architecture
+
+
+def last_error(what: str = "", path: str | os.PathLike[str] | None = None) -> OSError:
+    """The error of the last call in this thread. Its text starts with `what` and `path`."""
+    number = ctypes.get_errno()
+    if path is not None:
+        return OSError(number, f"{what} {path}: {os.strerror(number)}", os.fspath(path))
+    return OSError(number, f"{what}: {os.strerror(number)}" if what else os.strerror(number))
+
+
+def check(result: int, what: str = "") -> int:
+    """Return the result of a call, or raise OSError if it is negative."""
+    if result < 0:
+        raise last_error(what)
+    return result
+
+
+def syscall(what: str, number: int, *arguments: object) -> int:
+    """Make a system call by its number. Raises OSError."""
+    return check(libc.syscall(ctypes.c_long(number), *arguments), what)
+
+
+def memfd_create(name: str, flags: int = MFD_CLOEXEC) -> int:
+    """memfd_create(2). Raises OSError."""
+    return check(libc.memfd_create(os.fsencode(name), ctypes.c_uint(flags)), "memfd_create")
+
+
+def pidfd_open(pid: int) -> int:
+    """pidfd_open(2). Raises OSError: ProcessLookupError if there is no such process."""
+    return syscall("pidfd_open", _PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, signal: int) -> None:
+    """pidfd_send_signal(2). Raises OSError: ProcessLookupError if the process has been reaped."""
+    syscall("pidfd_send_signal", _PIDFD_SEND_SIGNAL, pidfd, int(signal), None, 0)
