@@ -61,6 +61,16 @@ def create(lab: str, host: str) -> list[Path]:
         return [_subtree(hierarchy, lab, host) for hierarchy in hierarchies()]
 
 
+def hand_over(directories: list[Path], owner: int) -> None:
+    """Give a host's cgroups to the root user of its user namespace, as LXC does."""
+    for directory in directories:
+        if (directory / "cpuset.mems").exists() and (directory / "cgroup.clone_children").exists():
+            (directory / "cgroup.clone_children").write_text("1")
+        for name in ("", "cgroup.procs", "tasks", "cgroup.subtree_control", "cgroup.threads"):
+            if (directory / name).exists():
+                os.chown(directory / name, owner, owner)
+
+
 def _subtree(hierarchy: Hierarchy, lab: str, host: str) -> Path:
     path = hierarchy.mount
     for part in (CGROUP, lab, host):

@@ -46,6 +46,7 @@ def up(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
         engine=a.engine,
         registry=not a.no_registry,
         daemon_args=extra,
+        unprivileged=a.unprivileged,
         timeout_s=a.timeout,
     )
     try:
@@ -212,6 +213,7 @@ def _parser() -> argparse.ArgumentParser:
     sub.add_argument("--managers", type=int, default=3)
     sub.add_argument("--workers", type=int, default=2)
     sub.add_argument("--no-swarm", action="store_true", help="leave the engines on their own")
+    sub.add_argument("--unprivileged", action="store_true", help="hosts in user namespaces, as in unprivileged LXC")
     sub.add_argument("--no-registry", action="store_true", help="no local registry")
     sub.add_argument(
         "--engine", choices=get_args(Engine), default="shoald", help="dockerd, dockerd-26, dockerd-28: the real ones"

@@ -19,6 +19,8 @@ from lab.state import Host, Process, alive, born
 from lab.wait import until
 
 NAMESPACES = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup")
+FIRST_ID, IDS = 100_000, 65_536
+"""The machine's user and group IDs for unprivileged hosts: Proxmox's default."""
 
 
 def host_run(lab: str, host: str) -> Path:
@@ -36,7 +38,7 @@ def host_log(lab: str, host: str) -> Path:
     return disk_dir(lab) / host / "daemon.log"
 
 
-def spawn(lab: str, host: str, *, known: dict[str, str]) -> Process:
+def spawn(lab: str, host: str, *, known: dict[str, str], unprivileged: bool = False) -> Process:
     """Switch a host on: fresh /run, kept /var/lib, new namespaces. `known`: names and addresses for /etc/hosts."""
     for hidden in ("/run", "/var/lib"):
         if ROOT.is_relative_to(hidden) or Path(sys.prefix).is_relative_to(hidden):
@@ -51,7 +53,15 @@ def spawn(lab: str, host: str, *, known: dict[str, str]) -> Process:
         }
     )
     init = [sys.executable, "-I", "-S", str(ROOT / "lab" / "init.py"), plan]
-    command = _entering(entered, ["unshare", *NAMESPACES, "--propagation", "slave", "--fork", "--", *init])
+    start = ["unshare", *NAMESPACES, "--propagation", "slave", "--fork", "--", *init]
+    if unprivileged:
+        cgroups.hand_over(entered, FIRST_ID)
+        for path in (host_run(lab, host), host_lib(lab, host)):
+            os.chown(path, FIRST_ID, FIRST_ID)
+        needed = json.dumps([str(ROOT), sys.prefix, sys.base_prefix, *(source for source, _ in binds)])
+        userns = [sys.executable, "-I", "-S", str(ROOT / "lab" / "userns.py"), str(FIRST_ID), str(IDS), needed]
+        start = ["unshare", "--mount", "--propagation", "slave", *userns, *start]
+    command = _entering(entered, start)
     errors = run_dir(lab) / host / "init.log"
     with errors.open("wb") as log:
         # setsid --fork: the host outlives us and is nobody's child to wait for.
@@ -79,7 +89,7 @@ def joined(lab: str, host: Host, argv: Sequence[str]) -> list[str]:
     """The command that runs `argv` inside the host, in its namespaces and its cgroup."""
     if host.init is None or not alive(host.init):
         raise LabError(f"host {host.name} is off: script/lab start {host.name}")
-    enter = ["nsenter", "--target", str(host.init.pid)]
+    enter = ["nsenter", "--target", str(host.init.pid), *(["--user"] if host.unprivileged else [])]
     enter += ["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--", *argv]
     return _entering(cgroups.entries(lab, host.name), enter)
 

@@ -50,9 +50,11 @@ class Lab:
         registry: bool = True,
         daemon_args: Sequence[str] = (),
         timeout_s: float = 60.0,
+        unprivileged: bool = False,
     ) -> None:
         """Make the hosts and start their engines; returns when every engine answers /_ping. Calls `down` after a
-        failure."""
+        failure. `unprivileged`, or SHOAL_LAB_UNPRIVILEGED=1 for all labs, gives each host a user namespace."""
+        unprivileged = unprivileged or os.environ.get("SHOAL_LAB_UNPRIVILEGED") == "1"
         if os.geteuid() != 0:
             raise LabError("a lab needs root: namespaces, mounts and cgroups are made")
         if managers + workers < 1:
@@ -62,7 +64,7 @@ class Lab:
         plan = [("manager", f"m{n}", n) for n in range(1, managers + 1)]
         plan += [("worker", f"w{n}", n) for n in range(1, workers + 1)]
         members = {
-            name: Host(name=name, role=role, address=network.address(role, n))  # type: ignore[arg-type]
+            name: Host(name=name, role=role, address=network.address(role, n), unprivileged=unprivileged)  # type: ignore[arg-type]
             for role, name, n in plan
         }
         try:
@@ -264,7 +266,7 @@ class Lab:
         self._change(lambda state: msgspec.structs.replace(state, registry=running))
 
     def _power_on(self, name: str) -> None:
-        init = hosts.spawn(self.name, name, known=self._known())
+        init = hosts.spawn(self.name, name, known=self._known(), unprivileged=self.host(name).unprivileged)
         self._set(name, init=init, daemon=None)
         bridge = places.bridge_of(name, self.state().sites)
         network.plug(self.name, self.host("switch"), self.host(name), bridge)
@@ -307,6 +309,7 @@ def running(
     registry: bool = True,
     daemon_args: Sequence[str] = (),
     timeout_s: float = 60.0,
+    unprivileged: bool = False,
 ) -> Iterator[Lab]:
     """Run a lab without a swarm for the time of a `with` block. A lab of the same name is removed before."""
     lab = Lab(name)
@@ -318,6 +321,7 @@ def running(
         registry=registry,
         daemon_args=daemon_args,
         timeout_s=timeout_s,
+        unprivileged=unprivileged,
     )
     try:
         yield lab

@@ -34,6 +34,8 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     """Process 1 of the host; None when the host is off."""
     daemon: Process | None = None
     """The engine as it was last started."""
+    unprivileged: bool = False
+    """The host has a user namespace, like an unprivileged LXC container."""
 
 
 class Cut(msgspec.Struct, frozen=True, order=True):
