@@ -8,7 +8,6 @@ So the pair is made here, in another way: each look takes all bytes, and a turn 
 
 from __future__ import annotations
 
-import contextlib
 import socket
 import threading
 import weakref
@@ -63,8 +62,10 @@ def _begin() -> bool:
         reader, writer = make(*arguments, **options)
         if threading.get_ident() != thread:
             return reader, writer
-        with contextlib.suppress(PermissionError):
+        try:
             writer.setsockopt(socket.SOL_SOCKET, SO_SNDBUFFORCE, EVENTS_BYTES)
+        except PermissionError:  # in a user namespace: as much as net.core.wmem_max allows
+            writer.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, EVENTS_BYTES)
         bell = _Bell(fileno=reader.detach())
         readers.add(bell)
         return bell, writer

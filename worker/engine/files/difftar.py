@@ -12,13 +12,13 @@ import tarfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from worker.engine.files import overlayxattrs
 from worker.engine.files.compression import Writable
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tarwriter import TarWriter
 
 _MARK = ".wh."
 _OPAQUE_MARK = ".wh..wh..opq"
-_OVERLAY_XATTR = "trusted.overlay."
 _KEPT_XATTRS = ("security.capability", "user.")
 
 
@@ -92,10 +92,12 @@ class _Changes:
         followed = isinstance(of, int)
         try:
             for name in os.listxattr(of, follow_symlinks=followed):
+                if name.startswith(overlayxattrs.PRIVATE):
+                    continue
                 if name.startswith(_KEPT_XATTRS):
                     value = os.getxattr(of, name, follow_symlinks=followed)
                     found[f"SCHILY.xattr.{name}"] = value.decode("utf-8", "surrogateescape")
-                elif not name.startswith(_OVERLAY_XATTR):
+                else:
                     self.layer.whole = False
         except OSError:
             return {}
@@ -132,6 +134,6 @@ def _is_bare(root: int, path: str, bare: set[str]) -> bool:
 
 def _is_opaque(directory: int) -> bool:
     try:
-        return os.getxattr(directory, _OVERLAY_XATTR + "opaque") == b"y"
+        return os.getxattr(directory, overlayxattrs.OPAQUE) == b"y"
     except OSError:
         return False

@@ -17,18 +17,18 @@ from collections.abc import Collection
 import msgspec
 
 from api.errors import InvalidArgument
-from worker.engine.files import limits, tarstream
+from base.usernamespace import unmapped_ids
+from worker.engine.files import limits, overlayxattrs, tarstream
 from worker.engine.files.freespace import FreeSpace
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tarstream import Member, Readable, TarReader
-from worker.engine.files.tree import chmod_at, remove_at, write_all
+from worker.engine.files.tree import chmod_at, make_node, remove_at, write_all
 from worker.engine.files.writeback import LONG, begin_writeback
 from worker.engine.idmap import CAPABILITY, SAME, IdMap
 
 _WHITEOUT = ".wh."
 _WHITEOUT_META = ".wh..wh."
 _OPAQUE = ".wh..wh..opq"
-_OVERLAY_XATTR = "trusted.overlay."
 _TYPES = {tarstream.CHARACTER: stat.S_IFCHR, tarstream.BLOCK_DEVICE: stat.S_IFBLK, tarstream.FIFO: stat.S_IFIFO}
 
 
@@ -107,6 +107,8 @@ class _Extraction:
         self._directory_times: dict[str, int] = {}
         self._directory_names = 0
         self._done = Extracted()
+        self._skipped: set[str] = set()
+        """Paths of device nodes that could not be made."""
 
     def run(self, reader: TarReader) -> Extracted:
         try:
@@ -117,6 +119,8 @@ class _Extraction:
                     if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
                         raise
                     reason = error.strerror or str(error)
+                    if error.errno == errno.EINVAL and (unmapped := unmapped_ids(*self._owner(member))):
+                        reason = unmapped
                     raise InvalidArgument(f"failed to extract {member.name!r}: {reason}") from error
                 self._done.members += 1
             self._set_directory_times()
@@ -203,9 +207,9 @@ class _Extraction:
                 raise InvalidArgument(f"invalid archive: symbolic link {member.name!r} has no target")
             os.symlink(member.link, name, dir_fd=parent)
             self._done.bytes += len(os.fsencode(member.link))
-        else:
-            device = os.makedev(member.major, member.minor)
-            os.mknod(name, _TYPES[member.kind] | 0o600, device, dir_fd=parent)
+        elif not make_node(parent, name, _TYPES[member.kind], os.makedev(member.major, member.minor)):
+            self._skipped.add(path)
+            return
         self._attributes(parent, name, member, path)
 
     def _placed(self, path: str) -> str:
@@ -271,6 +275,8 @@ class _Extraction:
         above, _, base = self._placed(target).rpartition("/")
         if not target:
             raise InvalidArgument(f"invalid archive: hard link {member.name!r} has no target")
+        if self._placed(target) in self._skipped:
+            return
         fd = open_directory(self._root, above)
         try:
             with contextlib.suppress(FileExistsError):  # a link to itself
@@ -281,7 +287,7 @@ class _Extraction:
     def _whiteout(self, above: str, name: str) -> None:
         parent = self._enter(above)
         if name == _OPAQUE:
-            os.setxattr(parent, _OVERLAY_XATTR + "opaque", b"y")
+            os.setxattr(parent, overlayxattrs.OPAQUE, b"y")
             return
         if name.startswith(_WHITEOUT_META):
             return
@@ -298,7 +304,7 @@ class _Extraction:
             self._make_opaque(parent, hidden)
 
     def _make_opaque(self, parent: int, name: str) -> None:
-        os.setxattr(f"/proc/self/fd/{parent}/{name}", _OVERLAY_XATTR + "opaque", b"y", follow_symlinks=False)
+        os.setxattr(f"/proc/self/fd/{parent}/{name}", overlayxattrs.OPAQUE, b"y", follow_symlinks=False)
 
     # --- attributes ---
 
@@ -328,7 +334,7 @@ class _Extraction:
 
     def _xattrs(self, path: str, member: Member) -> None:
         for key, value in member.xattrs.items():
-            if key.startswith(_OVERLAY_XATTR):
+            if key.startswith(overlayxattrs.PRIVATE):
                 continue  # would let an archive forge whiteouts and redirects
             if key == CAPABILITY:
                 value = self._options.ids.capability_outside(value)

@@ -15,12 +15,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from base.usernamespace import in_user_namespace
+from worker.engine.files.overlayxattrs import OPAQUE, PREFIX, PRIVATE
+
 _DEPTH_MAX = 128
 """Directories held open on the way down. Deeper directories are moved up first, so depth costs no descriptors."""
 _COPY_CHUNK = 1 << 20
 _STAT_BLOCK = 512
-_OPAQUE = "trusted.overlay.opaque"
-_ELSEWHERE = {"trusted.overlay.redirect", "trusted.overlay.metacopy"}
+_ELSEWHERE = {PREFIX + "redirect", PREFIX + "metacopy"}
 """Marks of entries whose name or content lies in a layer below."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
@@ -159,8 +161,8 @@ class _Copier:
         if not self._how.overlay:
             return
         _check_is_here(source)
-        if _OPAQUE in os.listxattr(source, follow_symlinks=False):
-            os.setxattr(target, _OPAQUE, os.getxattr(source, _OPAQUE, follow_symlinks=False), follow_symlinks=False)
+        if OPAQUE in os.listxattr(source, follow_symlinks=False):
+            os.setxattr(target, OPAQUE, os.getxattr(source, OPAQUE, follow_symlinks=False), follow_symlinks=False)
 
 
 def _check_is_here(path: str) -> None:
@@ -195,13 +197,28 @@ def copy_entry(
         return
     if stat.S_ISLNK(info.st_mode):
         os.symlink(os.readlink(name, dir_fd=source), new, dir_fd=target)
-    else:
-        os.mknod(new, stat.S_IFMT(info.st_mode) | 0o600, info.st_rdev, dir_fd=target)
+    elif not make_node(target, new, stat.S_IFMT(info.st_mode), info.st_rdev):
+        return
     os.chown(new, *look.owner, dir_fd=target, follow_symlinks=False)
     if not stat.S_ISLNK(info.st_mode):
         chmod_at(target, new, look.mode)
     copy_xattrs(f"/proc/self/fd/{source}/{name}", f"/proc/self/fd/{target}/{new}")
     os.utime(new, ns=look.times, dir_fd=target, follow_symlinks=False)
+
+
+def make_node(directory: int, name: str, kind: int, device: int) -> bool:
+    """Make a device node or pipe with mode 0600. Raises OSError.
+
+    Returns False for a device node in a user namespace, where the kernel refuses them. Callers go on without it, as
+    dockerd does: many base images have nodes in /dev, which a container never sees.
+    """
+    try:
+        os.mknod(name, kind | 0o600, device, dir_fd=directory)
+    except PermissionError:
+        if kind in (stat.S_IFCHR, stat.S_IFBLK) and device and in_user_namespace():
+            return False
+        raise
+    return True
 
 
 def _copy_file(
@@ -281,7 +298,7 @@ def copy_xattrs(source: str | int, target: str | int) -> None:
     followed = isinstance(source, int)  # a descriptor is no link
     with contextlib.suppress(OSError):
         for key in os.listxattr(source, follow_symlinks=followed):
-            if key.startswith("trusted.overlay."):
+            if key.startswith(PRIVATE):
                 continue
             with contextlib.suppress(OSError):
                 value = os.getxattr(source, key, follow_symlinks=followed)

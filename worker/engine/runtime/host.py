@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
+from base.usernamespace import in_user_namespace
 from worker.engine.runtime import apparmor, capabilities
 
 RLIMITS: Mapping[str, int] = {
@@ -71,6 +72,8 @@ class DeviceNode(msgspec.Struct, frozen=True):
     uid: int = 0
     gid: int = 0
     access: str = "rwm"
+    source: str = ""
+    """The path on the host, if known."""
 
 
 INITS = ("docker-init", "tini-static")
@@ -89,7 +92,7 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         controllers = set((cgroups / "cgroup.controllers").read_text().split())
     else:
         controllers = {name for name in ("memory", "cpu", "cpuset", "pids") if (cgroups / name).exists()}
-    all_ids = _sees_all_ids(Path("/proc/self/gid_map").read_text())
+    all_ids = not in_user_namespace()
     minimum = -1000
     if "CAP_SYS_RESOURCE" not in allowed or not all_ids:  # the capability counts only in the host's user namespace
         minimum = _lowest_unprivileged_oom_score()
@@ -129,10 +132,6 @@ def _lowest_unprivileged_oom_score() -> int:
         return own
     score.write_text(str(own))
     return 0
-
-
-def _sees_all_ids(mapping: str) -> bool:
-    return mapping.split() == ["0", "0", str(2**32 - 1)]
 
 
 def _kernel() -> tuple[int, ...]:
@@ -179,6 +178,7 @@ def device_node(on_host: str, in_container: str = "", access: str = "rwm") -> De
         uid=found.st_uid,
         gid=found.st_gid,
         access=access,
+        source=on_host,
     )
 
 

@@ -209,12 +209,13 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
         "namespaces": _namespaces(settings, host),
         "cgroupsPath": cgroup_path(settings.id, settings.cgroup_parent),
         "resources": oci_resources(settings.resources, host) | {"devices": _device_rules(settings)},
-        "devices": [device_of(node) for node in settings.devices],
+        "devices": [device_of(node) for node in settings.devices if not _is_bound(node, host)],
     }
     if settings.userns is not None:
         linux |= {"uidMappings": _id_mappings(settings.ids.uids), "gidMappings": _id_mappings(settings.ids.gids)}
     sysctls = dict(settings.sysctls)
-    if own_uts and settings.domainname and settings.userns is None:
+    host_root = settings.userns is None and host.all_ids
+    if own_uts and settings.domainname and host_root:
         sysctls.setdefault("kernel.domainname", settings.domainname)
     if sysctls:
         linux["sysctl"] = sysctls
@@ -238,7 +239,7 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
     }
     if own_uts and settings.hostname:
         spec["hostname"] = settings.hostname
-    if own_uts and settings.domainname and settings.userns is not None:
+    if own_uts and settings.domainname and not host_root:
         # older runtimes need the sysctl, but only the host's root user may write it
         spec["domainname"] = settings.domainname
     return spec
@@ -422,12 +423,19 @@ def _mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any]]:
         *_closed_cgroups(settings, host),
         *_mqueue(settings),
         *_shm(settings),
+        *(Mount(node.path, node.source, "bind", ("nosuid",)) for node in settings.devices if _is_bound(node, host)),
     ]
     wanted = {mount.target for mount in settings.mounts}
     # Sorted by depth, so a mount never hides a mount below.
     mounts = [mount for mount in default if mount.target not in wanted]
     mounts += sorted(settings.mounts, key=lambda mount: mount.target.rstrip("/").count("/"))
     return [_mount(mount) for mount in mounts]
+
+
+def _is_bound(node: DeviceNode, host: Host) -> bool:
+    """In a user namespace the runtime can't make device nodes. It binds the host's node of the same path, so a device
+    with another path needs a mount of ours."""
+    return not host.all_ids and node.source not in ("", node.path)
 
 
 def _closed_cgroups(settings: ContainerSettings, host: Host) -> list[Mount]:
@@ -535,7 +543,7 @@ def _rlimit(limit: Rlimit, host: Host) -> dict[str, Any]:
             f"ulimit soft limit must be less than or equal to hard limit: {limit.soft} > {limit.hard}"
         )
     ceiling = host.hard_limits.get(limit.name, -1)
-    if "CAP_SYS_RESOURCE" in host.capabilities:
+    if "CAP_SYS_RESOURCE" in host.capabilities and host.all_ids:
         ceiling = -1
     return {
         "type": f"RLIMIT_{limit.name.upper()}",

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from base.libc import last_error, libc, syscall
+from worker.engine.files.overlayxattrs import USERXATTR
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
 MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
@@ -23,10 +24,11 @@ MNT_DETACH = 2
 OLD_WAY = "SHOAL_OVERLAY"
 """Set to `mount`, overlays are mounted as on kernels before 6.7: for tests."""
 
-_WHOLE_UPPER = ("redirect_dir", "metacopy")
+_OPTIONS = ("userxattr",) if USERXATTR else ("redirect_dir=off", "metacopy=off")
+"""`userxattr` implies the other two, and some kernels refuse it together with them."""
 _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT = 429, 430, 431, 432  # the same on every architecture
 _FSOPEN_CLOEXEC = 1
-_FSCONFIG_SET_STRING, _FSCONFIG_CMD_CREATE = 1, 6
+_FSCONFIG_SET_FLAG, _FSCONFIG_SET_STRING, _FSCONFIG_CMD_CREATE = 0, 1, 6
 _FSMOUNT_CLOEXEC = 1
 _MOVE_MOUNT_F_EMPTY_PATH = 4
 _AT_FDCWD = -100
@@ -74,8 +76,8 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
         for option, location in (("upperdir", upper), ("workdir", work)):
             if location is not None:
                 _set(context, option, os.fspath(location).replace("\\", "\\\\"))
-        for option in _WHOLE_UPPER:
-            _set(context, option, "off")
+        for option in _OPTIONS:
+            _set(context, *option.split("="))
         syscall(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
         mount = syscall(f"fsmount for {target}", _FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
     finally:
@@ -89,8 +91,11 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
         os.close(mount)
 
 
-def _set(context: int, key: str, value: str) -> None:
-    syscall(f"{key}={value}", _FSCONFIG, context, _FSCONFIG_SET_STRING, key.encode(), os.fsencode(value), 0)
+def _set(context: int, key: str, value: str | None = None) -> None:
+    if value is None:
+        syscall(key, _FSCONFIG, context, _FSCONFIG_SET_FLAG, key.encode(), None, 0)
+    else:
+        syscall(f"{key}={value}", _FSCONFIG, context, _FSCONFIG_SET_STRING, key.encode(), os.fsencode(value), 0)
 
 
 def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
@@ -110,7 +115,7 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
         os.chdir("/proc/self/fd")
         names = list(map(str, opened))
         layers, kept = names[: len(top_first)], zip(("upperdir", "workdir"), names[len(top_first) :], strict=False)
-        whole = "".join(f",{option}=off" for option in _WHOLE_UPPER)
+        whole = "".join(f",{option}" for option in _OPTIONS)
         options = f"lowerdir={':'.join(layers)}{''.join(f',{option}={name}' for option, name in kept)}{whole}"
         mount("overlay", Path(location), "overlay", 0, options)
     finally:

@@ -22,7 +22,7 @@ from worker.engine.buildkit import modes
 from worker.engine.buildkit.session_messages import DATA, ERR, STAT, Packet, Stat
 from worker.engine.files import limits
 from worker.engine.files.openat2 import open_in_root
-from worker.engine.files.tree import remove_at
+from worker.engine.files.tree import make_node, remove_at
 from worker.engine.files.writeback import LONG, begin_writeback
 
 DEPTH_MAX = 200
@@ -270,6 +270,7 @@ def _make_special(directory: int, name: str, entry: Stat) -> None:
     if kind not in types:
         raise InvalidArgument(f"{entry.path!r} is of no kind that files have")
     device = os.makedev(entry.device_major, entry.device_minor)
-    os.mknod(name, types[kind] | 0o600, device, dir_fd=directory)
+    if not make_node(directory, name, types[kind], device):
+        return
     os.chmod(name, modes.permissions(entry.mode), dir_fd=directory)
     os.utime(name, ns=(entry.modified_ns, entry.modified_ns), dir_fd=directory)

@@ -11,6 +11,7 @@ from api.types.container import Change
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.rootfs.inroot import make_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
+from worker.engine.files import overlayxattrs
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
 
@@ -86,7 +87,7 @@ def _below(path: str, layers: Sequence[Path]) -> os.stat_result | None:
 
 def _opaque(path: str) -> bool:
     try:
-        return os.getxattr(path, "trusted.overlay.opaque", follow_symlinks=False) == b"y"
+        return os.getxattr(path, overlayxattrs.OPAQUE, follow_symlinks=False) == b"y"
     except OSError:
         return False
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from worker.engine.containers.rootfs import layered
+from worker.engine.files import overlayxattrs
 from worker.engine.files.tree import remove_tree
 
 DIRECTORIES = ("dev", "dev/pts", "dev/shm", "proc", "sys", "etc")
@@ -78,4 +79,5 @@ def _attributes(layers: Sequence[str], name: str) -> Attributes | None:
 
 
 def _xattrs(path: str) -> tuple[tuple[str, bytes], ...]:
-    return tuple((key, os.getxattr(path, key)) for key in os.listxattr(path) if not key.startswith(layered.OVERLAY))
+    keys = [key for key in os.listxattr(path) if not key.startswith(overlayxattrs.PRIVATE)]
+    return tuple((key, os.getxattr(path, key)) for key in keys)

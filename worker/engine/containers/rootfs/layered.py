@@ -11,10 +11,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
-
-OVERLAY = "trusted.overlay."
-"""The prefix of the attributes that the overlay keeps for itself."""
-_OPAQUE = OVERLAY + "opaque"
+from worker.engine.files import overlayxattrs
 
 
 class Entry(msgspec.Struct, frozen=True):
@@ -74,6 +71,6 @@ def _merged(directories: Sequence[str], name: str, path: str) -> list[Entry]:
             whiteout = stat.S_ISCHR(entry.info.st_mode) and not entry.info.st_rdev
             return found if found or whiteout else [entry]
         found.append(entry)
-        if _OPAQUE in os.listxattr(location):
+        if overlayxattrs.OPAQUE in os.listxattr(location):
             break
     return found

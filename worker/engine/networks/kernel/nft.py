@@ -7,6 +7,8 @@ A context belongs to the network namespace of the thread that created it. The ho
 from __future__ import annotations
 
 import atexit
+import errno
+import os
 import socket
 import subprocess
 import sys
@@ -16,6 +18,7 @@ from api.errors import Internal
 from base.offload import Pool
 from worker.engine.networks.kernel import nfthelper
 from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
+from worker.engine.networks.kernel.nftsplit import halves
 
 
 class _Helper:
@@ -102,7 +105,22 @@ class Context:
 
         Raises Internal with libnftables' message, or if the helper process died. In that case the transaction was
         applied either completely or not at all.
+
+        A transaction that is too large for the kernel is applied in parts, if `nftsplit` allows that.
         """
+        try:
+            return self._transact(commands, json)
+        except Internal as error:
+            if os.strerror(errno.EMSGSIZE) not in error.message:
+                raise
+        if (parts := halves(commands)) is None:
+            raise Internal(
+                "nftables: the rules do not fit into a netlink message: in a container, raise the sysctl "
+                "net.core.wmem_default on its host and restart shoald"
+            )
+        return "".join(self.run(part, json=json) for part in parts)
+
+    def _transact(self, commands: str, json: bool) -> str:
         try:
             send_frame(self._connection, nfthelper.JSON if json else nfthelper.TEXT, commands.encode())
             return self._response()
