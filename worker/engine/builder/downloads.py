@@ -16,7 +16,7 @@ from api.errors import InvalidArgument, Upstream
 from base.offload import Pool
 from base.tlsclient import system_context
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.registry.proxies import ProxiedRequest
+from worker.engine.registry import proxies
 from worker.engine.registry.responses import no_connection
 from worker.engine.registry.urls import exact
 
@@ -69,9 +69,7 @@ async def requested(address: str, wait_s: float = 60) -> AsyncIterator[aiohttp.C
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=15, sock_read=wait_s)
     try:
         async with (
-            aiohttp.ClientSession(
-                timeout=timeout, request_class=ProxiedRequest, auto_decompress=False, requote_redirect_url=False
-            ) as session,
+            proxies.session(timeout=timeout, auto_decompress=False) as session,
             session.get(url, ssl=system_context(), headers=_AS_IT_IS) as response,
         ):
             yield response

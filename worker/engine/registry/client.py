@@ -25,10 +25,10 @@ from api.types.auth import AuthConfig
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import ACCEPTED
+from worker.engine.registry import proxies
 from worker.engine.registry.authorization import Authorization, Scopes
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.proxies import ExactRequest, ProxiedRequest
 from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.retry import patiently
 from worker.engine.registry.urls import same_origin, with_digest
@@ -60,15 +60,11 @@ class Repository:
     async def __aenter__(self) -> Repository:
         if self.endpoint.certificates is not None and self.endpoint.base.scheme == "https":
             self._tls = await asyncio.to_thread(tls_context, self.endpoint.certificates, verify=self.endpoint.verify)
-        # A proxy (HTTPS_PROXY) is for the world outside: insecure registries are on the local network.
-        outside = self.endpoint.verify
-        self._session = aiohttp.ClientSession(
+        self._session = proxies.session(
             timeout=silence(self._config.response_s),
-            connector=aiohttp.TCPConnector(socket_factory=_watched_socket),
+            socket_factory=_watched_socket,
             auto_decompress=False,
             headers={"Accept-Encoding": "identity", "User-Agent": "shoal"},
-            request_class=ProxiedRequest if outside else ExactRequest,
-            requote_redirect_url=False,
         )
         return self
 

@@ -21,10 +21,7 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 async def endpoints(reference: Reference, config: RegistryConfig) -> list[Endpoint]:
     """Where to ask for a repository, in order."""
     if reference.domain == DEFAULT_DOMAIN:
-        mirrors = [
-            Endpoint(URL(mirror), mirror=True, certificates=config.certificates / URL(mirror).authority)
-            for mirror in config.mirrors
-        ]
+        mirrors = [await _mirror(URL(mirror), config) for mirror in config.mirrors]
         return [*mirrors, Endpoint(_HUB, certificates=config.certificates / DEFAULT_DOMAIN)]
     url = URL(f"https://{reference.domain}")
     own = config.certificates / reference.domain
@@ -32,6 +29,12 @@ async def endpoints(reference: Reference, config: RegistryConfig) -> list[Endpoi
         plain = Endpoint(URL(f"http://{reference.domain}"), verify=False)
         return [Endpoint(url, verify=False, certificates=own), plain]
     return [Endpoint(url, certificates=own)]
+
+
+async def _mirror(url: URL, config: RegistryConfig) -> Endpoint:
+    """A mirror keeps its scheme, also if it is insecure."""
+    verify = url.scheme != "https" or not await _is_insecure(url, config.insecure)
+    return Endpoint(url, mirror=True, verify=verify, certificates=config.certificates / url.authority)
 
 
 async def _is_insecure(url: URL, configured: Sequence[str]) -> bool:

@@ -22,10 +22,10 @@ from yarl import URL
 from api.errors import Upstream
 from base.tlsclient import system_context
 from worker.engine.files import limits
+from worker.engine.registry import proxies
 from worker.engine.registry.client import silence
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.decoding import decode_json
-from worker.engine.registry.proxies import ProxiedRequest
 from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.retry import patiently
 from worker.engine.remotecache.gha import VERSION, ActionsService, layer_key, next_key
@@ -213,11 +213,10 @@ class ActionsCache:
 @asynccontextmanager
 async def open_cache(service: ActionsService, config: RegistryConfig) -> AsyncIterator[ActionsCache]:
     """The client for the length of a block."""
-    async with aiohttp.ClientSession(
+    async with proxies.session(
         timeout=silence(config.response_s),
         auto_decompress=False,
         headers={"Accept-Encoding": "identity", "User-Agent": "shoal"},
-        request_class=ProxiedRequest,
     ) as session:
         yield ActionsCache(service, config, session)
 
