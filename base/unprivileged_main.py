@@ -20,14 +20,16 @@ from typing import Any
 
 def main(given: dict[str, Any]) -> None:
     """Never in the daemon's own process: nothing brings the rights back."""
-    from base import privileges  # late: before `sys.path` is set, there is no such module
+    from base import chrooted, privileges  # late: before `sys.path` is set, there is no such module
 
     logging.basicConfig(format="%(levelname)s %(message)s", level=given["level"])
     run = importlib.import_module(given["module"]).prepare(given["options"])
-    importlib.import_module("encodings.idna")  # imported at its first use, and there will be no files
+    chrooted.preload()
     connection, *sockets = [socket.socket(fileno=descriptor) for descriptor in given["descriptors"]]
     privileges.renounce(given["user"], given["root"], network=given["network"])
-    asyncio.run(run(connection, sockets))
+    with asyncio.Runner() as runner:
+        chrooted.exit_on_error_loop(runner.get_loop())
+        runner.run(run(connection, sockets))
 
 
 if __name__ == "__main__":

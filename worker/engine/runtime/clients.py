@@ -7,6 +7,7 @@ holds back nobody for long.
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Callable, Iterator
 
 from worker.engine.runtime.attachers import Connection
@@ -20,6 +21,7 @@ HOLD_SECONDS = 0.5
 MAX_SPILL = 16 * 1024 * 1024
 STALL_SECONDS = 5.0
 """An attacher with MAX_SPILL of kept output who takes nothing for this time is cut off."""
+ACCEPT_PAUSE_S = 0.02
 
 
 def listen(path: str) -> socket.socket:
@@ -66,8 +68,11 @@ class Peers:
         def accepted(_: int) -> None:
             try:
                 self.add(listener.accept()[0])
+            except (BlockingIOError, ConnectionAbortedError):
+                pass
             except OSError:
-                pass  # the peer went away again, or descriptors are short: the peer sees a refused or closed connection
+                # Descriptors or memory are short. The listener stays readable, so without a pause this would spin.
+                time.sleep(ACCEPT_PAUSE_S)
 
         self._reactor.add(listener.fileno(), IN, accepted)
 
