@@ -26,6 +26,7 @@ from api.server.routers import (
     recovery,
     registry,
     secret,
+    selftest,
     service,
     service_logs,
     swarm,
@@ -48,6 +49,7 @@ from daemon.hosts import names_of, split_host
 from daemon.listeners import forget_sockets, listen, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
+from daemon.selftest import SelfTest
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
@@ -90,6 +92,7 @@ class Daemon:
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
+        self._self_test = SelfTest(self._engine)
         routes = [
             *unsupported.routes(),
             *system.routes(self._system),
@@ -102,6 +105,7 @@ class Daemon:
             *disk.routes(self._engine.usage),
             *network.routes(Networks(self._engine.networks, self._swarm, self._engine.events), self._engine.containers),
             *paths.routes(pathcalls.stalled),
+            *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
             *debug.routes(Debug(self._engine.networks, self._swarm)),
             *volume.routes(self._engine.volumes),
@@ -135,6 +139,8 @@ class Daemon:
             stack.push_async_callback(self._engine.close)
             # after the swarm, which would put other containers in their place
             stack.push_async_callback(self._end_containers)
+            await self._self_test.clean_up()
+            stack.push_async_callback(self._self_test.close)
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             stack.push_async_callback(self._app.close)

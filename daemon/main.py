@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NoReturn, TextIO
 import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
+from api.wire.architectures import unsupported
 from base import diskerrors, faultpoint, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import TaskOwner
@@ -62,6 +63,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     if daemon_config.only_validate(words):
         print("\n".join([*(f"no effect here: {setting}" for setting in config.without_effect), "configuration OK"]))
         return 0
+    if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
+        print(f"shoald: {reason}", file=sys.stderr)
+        return 1
     if os.geteuid() != 0:
         print("shoald: needs to be run as root", file=sys.stderr)
         return 1

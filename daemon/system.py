@@ -33,6 +33,7 @@ from api.types.system import (
     VersionInfo,
 )
 from api.wire import versions
+from api.wire.architectures import architecture_of
 from base import smallfiles
 from base.clock import Clock, rfc3339nano
 from daemon import VERSION
@@ -241,7 +242,7 @@ def _engine_id(data_root: Path) -> str:
 
 
 def _go_arch() -> str:
-    return {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
+    return architecture_of(platform.machine())
 
 
 def _release() -> dict[str, str]:

@@ -188,6 +188,14 @@ class AuthResponse(Api):
     identity_token: str = ""
 
 
+class SelfTestResult(Api, kw_only=True):
+    """Both fields are empty after a success."""
+
+    step: str = ""
+    """What failed: `image`, `network`, `container` or `dns`."""
+    error: str = ""
+
+
 class StalledPath(Api):
     """A volume or a source of a bind mount whose file system is not responding."""
 

@@ -1,4 +1,4 @@
-"""`shoald doctor`: examines this host and its swarm, and names faults with their hints. Changes nothing."""
+"""`shoald doctor`: examines this host and its swarm, and names faults with their hints. Leaves nothing changed."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, Unavailable
-from api.types.system import StalledPath, SwarmInfo, SystemInfo
-from daemon.commands.doctor import firewall, host, hostfacts, kernel, paths, recovery, swarm, swarmfacts
+from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
+from api.wire.architectures import unsupported
+from daemon.commands.doctor import firewall, host, hostfacts, kernel, paths, recovery, selftest, swarm, swarmfacts
 from daemon.commands.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
 from daemon.commands.doctor.hostfacts import PortWanted
 from daemon.config import settings as daemon_config
@@ -25,6 +26,9 @@ from daemon.swarm.state import read_state
 from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.overlay import vxlan
 
+SELF_TEST_S = 45.0
+"""More than the daemon's own deadline for the test."""
+
 
 def main(words: Sequence[str]) -> str:
     """Returns a line for each check. Ends the process with status 1 after a fault.
@@ -32,7 +36,8 @@ def main(words: Sequence[str]) -> str:
     Raises InvalidArgument for users without the rights for the checks.
     """
     parser = argparse.ArgumentParser(
-        prog="shoald doctor", description="Say what is wrong with this host and its swarm. Nothing is changed."
+        prog="shoald doctor",
+        description="Say what is wrong with this host and its swarm. Runs a test container, and removes it.",
     )
     parser.add_argument("-H", "--host", default="", help="unix socket of the daemon (default: as configured)")
     parser.add_argument("--config-file", default="", help=f"the daemon's (default {DEFAULT_CONFIG_FILE})")
@@ -42,6 +47,8 @@ def main(words: Sequence[str]) -> str:
     if os.geteuid():
         raise InvalidArgument("needs to be run as root, to see ports, firewalls and certificates")
     config, findings = _configured(given.config_file, given.data_root)
+    if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
+        findings.append(fault("kernel", *reason.split(": ", 1)))
     findings += asyncio.run(examine(config, given.host))
     text = as_json(findings) if given.json else as_text(findings)
     if wrong(findings):
@@ -96,9 +103,18 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
         *host.judge(looking.result(), running=about is not None),
+        *([await _self_test(client)] if about is not None else ()),
         *firewall.judge(base_chains, running=about is not None, wanted=reached),
         *(swarm.judge(asking.result()) if asking is not None else ()),
     ]
+
+
+async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
+    try:
+        return selftest.judge(await client.post("/debug/self-test", SelfTestResult, SELF_TEST_S))
+    except Unavailable as error:
+        hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
+        return warning("containers", f"no test container was run: {error.message}", hint)
 
 
 async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:

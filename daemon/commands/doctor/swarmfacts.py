@@ -38,16 +38,20 @@ class DaemonClient:
 
     async def get(self, path: str, kind: type[T]) -> T:
         """Raises Unavailable, also with the daemon's refusal."""
-        return await asyncio.to_thread(self._get, path, kind)
+        return await asyncio.to_thread(self._request, "GET", path, kind, RESPONSE_S)
 
-    def _get(self, path: str, kind: type[T]) -> T:
-        with closing(UnixConnection(self._path, RESPONSE_S)) as connection:
+    async def post(self, path: str, kind: type[T], timeout_s: float) -> T:
+        """Raises as `get`."""
+        return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
+
+    def _request(self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
+        with closing(UnixConnection(self._path, timeout_s)) as connection:
             try:
-                connection.request("GET", path)
+                connection.request(method, path)
                 response = connection.getresponse()
                 body = response.read()
             except TimeoutError:
-                raise Unavailable(f"no answer in {RESPONSE_S:.0f} s") from None
+                raise Unavailable(f"no answer in {timeout_s:.0f} s") from None
             except OSError as error:
                 raise Unavailable(error.strerror or str(error)) from None
         if response.status != 200:

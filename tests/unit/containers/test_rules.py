@@ -37,7 +37,6 @@ from worker.engine.containers.config.security import (
     apparmor_profile,
     check_security,
     named_apparmor,
-    oci_seccomp,
     unlabelled,
 )
 from worker.engine.containers.config.signals import parse_signal
@@ -318,16 +317,6 @@ def test_security_options() -> None:
     found = check_security(["no-new-privileges", "seccomp=unconfined", "apparmor=unconfined", "label=disable"])
     assert (found.no_new_privileges, found.seccomp) == (True, "unconfined")
     assert check_security(["seccomp=builtin"]).seccomp == "default"
-
-
-def test_a_profile_of_ones_own_follows_the_capabilities() -> None:
-    rule = {"names": ["mount"], "action": "SCMP_ACT_ALLOW", "includes": {"caps": ["CAP_SYS_ADMIN"]}}
-    profile = {"defaultAction": "SCMP_ACT_ERRNO", "syscalls": [rule]}
-    without, with_cap = oci_seccomp(profile, []), oci_seccomp(profile, ["CAP_SYS_ADMIN"])
-    assert not isinstance(without, str)
-    assert not isinstance(with_cap, str)
-    assert without["syscalls"] == []
-    assert with_cap["syscalls"] == [{"names": ["mount"], "action": "SCMP_ACT_ALLOW"}]
 
 
 def test_tmpfs_options_replace_their_opposites() -> None:

@@ -9,11 +9,13 @@ import asyncio
 import io
 import logging
 import tarfile
+from collections.abc import Mapping
 from pathlib import Path
 
 from api.errors import Unavailable
 from worker.engine.images import reference as references
 from worker.engine.images.model import BUILT_IN, minimal_config
+from worker.engine.images.platforms import HOST
 from worker.engine.images.store import ImageStore
 
 log = logging.getLogger(__name__)
@@ -81,13 +83,18 @@ async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
     if found is not None:
         return found
     try:
-        content = await store.disk.run(binary.read_bytes)
+        return await add_busybox(store, binary, REFERENCE)
     except FileNotFoundError:
         log.warning("no built-in busybox image: binary is missing path=%s", binary)
         return None
+
+
+async def add_busybox(store: ImageStore, binary: Path, name: str, labels: Mapping[str, str] | None = None) -> str:
+    """Register an image of `binary` for this host's platform, and return its ID. Raises FileNotFoundError."""
+    content = await store.disk.run(binary.read_bytes)
     layer = await store.disk.run(busybox_layer, content, await _applets(binary))
     async with store.ingest() as ingestion:
         added = await ingestion.add_layer(await ingestion.put(layer))
         config = {"Cmd": ["sh"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}
-        raw = minimal_config(config, [added.diff_id], _CREATED, BUILT_IN)
-        return await ingestion.register(raw, [references.parse(REFERENCE).tagged()], brought=True)
+        raw = minimal_config(config | ({"Labels": labels} if labels else {}), [added.diff_id], _CREATED, BUILT_IN, HOST)
+        return await ingestion.register(raw, [references.parse(name).tagged()], brought=True)

@@ -409,7 +409,7 @@ def minimal_config(
     diff_ids: list[str],
     created: str,
     comment: str,
-    platform: Platform = Platform("linux", "amd64"),  # noqa: B008 - a value
+    platform: Platform,
 ) -> bytes:
     """Configuration JSON of an image with a single layer, made here (import, built-in). Deterministic."""
     history = {"created": created, "comment": comment}

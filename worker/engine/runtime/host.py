@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
+from api.wire.architectures import architecture_of
 from base.usernamespace import in_user_namespace
 from worker.engine.runtime import apparmor, capabilities
 
@@ -54,6 +55,10 @@ class Host(msgspec.Struct, frozen=True):
     """Cgroups limit the memory of TCP's buffers."""
     all_ids: bool = True
     """The daemon sees every user and group; in a user namespace of its own it does not."""
+    architecture: str = "amd64"
+    """As images name it."""
+    kernel: tuple[int, ...] = (6, 1)
+    """Major and minor version."""
     apparmor: bool = False
     """AppArmor exists and is switched on."""
     apparmor_default: str = ""
@@ -115,6 +120,8 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         init=next((found for name in INITS if (found := shutil.which(name)) is not None), ""),
         kernel_tcp=version == 1 and (cgroups / "memory/memory.kmem.tcp.limit_in_bytes").exists(),
         all_ids=all_ids,
+        architecture=architecture_of(os.uname().machine),
+        kernel=_kernel(),
         apparmor=apparmor.enabled(),
         apparmor_default=apparmor.DEFAULT if all_ids and apparmor.parser() else "",
     )

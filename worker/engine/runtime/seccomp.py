@@ -13,6 +13,13 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+ARCHITECTURES: Mapping[str, tuple[str, ...]] = {
+    "amd64": ("SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"),
+    "arm64": ("SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"),
+}
+"""By the host: its own, then those of 32-bit programs. A call of an architecture that a filter lacks kills."""
+_ARM_CALLS = ("arm_fadvise64_64", "arm_sync_file_range", "breakpoint", "cacheflush", "set_tls", "sync_file_range2")
+"""Only 32-bit ARM has these. Its C library can't start without `set_tls`."""
 EPERM, ENOSYS = 1, 38
 _REFUSE = {"action": "SCMP_ACT_ERRNO", "errnoRet": EPERM}
 _NAMESPACE_FLAGS = 0x7E020000
@@ -38,19 +45,19 @@ def _table() -> tuple[tuple[str, ...], tuple[str, ...], Mapping[str, tuple[str, 
     return tuple(content["allow"]), tuple(content["refuse"]), gated
 
 
-def profile(capabilities: Collection[str], *, socketcall: bool = False) -> dict[str, Any]:
+def profile(capabilities: Collection[str], *, socketcall: bool = False, architecture: str = "amd64") -> dict[str, Any]:
     """The OCI `linux.seccomp` object for a process with these capabilities (`CAP_...` names).
 
     `socketcall`: old 32-bit programs may make sockets. A filter can't see the family, so something else must refuse
     AF_ALG.
     """
-    return _profile(frozenset(capabilities), socketcall)
+    return _profile(frozenset(capabilities), socketcall, architecture)
 
 
 @cache
-def _profile(capabilities: frozenset[str], socketcall: bool) -> dict[str, Any]:
+def _profile(capabilities: frozenset[str], socketcall: bool, architecture: str) -> dict[str, Any]:
     always, never, gated = _table()
-    names = {*always, *(["socketcall"] if socketcall else [])}
+    names = {*always, *(["socketcall"] if socketcall else []), *(_ARM_CALLS if architecture == "arm64" else ())}
     for capability, calls in gated.items():
         if capability in capabilities:
             names.update(calls)
@@ -72,7 +79,7 @@ def _profile(capabilities: frozenset[str], socketcall: bool) -> dict[str, Any]:
     return {
         "defaultAction": "SCMP_ACT_ERRNO",
         "defaultErrnoRet": ENOSYS,
-        "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"],
+        "architectures": list(ARCHITECTURES.get(architecture, ())),
         "syscalls": rules,
     }
 

@@ -223,7 +223,7 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
         masked, readonly = settings.masked_paths, settings.readonly_paths
         linux["maskedPaths"] = [*MASKED_PATHS, *host.masked] if masked is None else list(masked)
         linux["readonlyPaths"] = list(READONLY_PATHS if readonly is None else readonly)
-    profile = _seccomp(settings)
+    profile = _seccomp(settings, host)
     if profile is not None:
         linux["seccomp"] = profile
     propagation = _root_propagation(settings.mounts)
@@ -559,13 +559,15 @@ def _clamp(value: int, ceiling: int) -> int:
     return ceiling if value == -1 else min(value, ceiling)
 
 
-def _seccomp(settings: ContainerSettings) -> dict[str, Any] | None:
+def _seccomp(settings: ContainerSettings, host: Host) -> dict[str, Any] | None:
     requested = settings.seccomp_profile
     if not isinstance(requested, str):
         return dict(requested)
     if requested == "default":
         guarded = settings.process.apparmor == apparmor.DEFAULT  # refuses AF_ALG in every way
-        return None if settings.privileged else seccomp.profile(settings.process.capabilities, socketcall=guarded)
+        if settings.privileged:
+            return None
+        return seccomp.profile(settings.process.capabilities, socketcall=guarded, architecture=host.architecture)
     if requested == "unconfined":
         return None
     raise InvalidArgument(f"invalid seccomp profile: {requested!r}")

@@ -7,7 +7,6 @@ by processes of the container are not seen, and no path leads out, because there
 
 from __future__ import annotations
 
-import errno
 import os
 import threading
 from collections.abc import Sequence
@@ -15,12 +14,11 @@ from pathlib import Path
 
 import msgspec
 
-from base.libc import last_error, libc, syscall
+from base.libc import check, last_error, libc, syscall
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
 
 CLONE_NEWNS = 0x00020000
-_PIVOT_ROOT = {"x86_64": 155, "aarch64": 41}
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
 _OPEN_TREE_CLONE, _OPEN_TREE_CLOEXEC = 1, os.O_CLOEXEC
 _AT_FDCWD, _AT_RECURSIVE = -100, 0x8000
@@ -123,10 +121,7 @@ def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
 def _leave_the_rest(top: int) -> None:
     """Make `top` the root and let go of everything above."""
     os.fchdir(top)
-    number = _PIVOT_ROOT.get(os.uname().machine)
-    if number is None:
-        raise OSError(errno.ENOSYS, "pivot_root is not known on this architecture")
-    syscall("pivot_root", number, b".", b".")
+    check(libc.pivot_root(b".", b"."), "pivot_root")
     # The old root now lies over the new root at the same place.
     if libc.umount2(b".", mounts.MNT_DETACH) != 0:
         raise last_error("umount of the old root")

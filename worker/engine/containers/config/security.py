@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
 from api.errors import InvalidArgument
 from api.types.container import HostConfig
+from worker.engine.containers.config.seccompprofile import parse_profile
 from worker.engine.runtime import apparmor
 from worker.engine.runtime.host import Host
 
 _TRUE, _FALSE = ("", "true", "1"), ("false", "0")
 _BUILT_IN = ("default", "builtin")
-_RULE_KEYS = ("names", "action", "args", "errnoRet")
 
 
 class Security(msgspec.Struct, frozen=True):
@@ -37,7 +37,7 @@ def check_security(options: Sequence[str]) -> Security:
         elif name == "writable-cgroups" and value in (*_TRUE, *_FALSE):
             writable_cgroups = value in _TRUE
         elif name == "seccomp" and value:
-            seccomp = "default" if value in _BUILT_IN else value if value == "unconfined" else _profile(value)
+            seccomp = "default" if value in _BUILT_IN else value if value == "unconfined" else parse_profile(value)
         elif name in ("apparmor", "label") and value:
             continue
         else:
@@ -69,44 +69,3 @@ def unlabelled(host_config: HostConfig) -> list[str] | None:
     if named or not (host_config.privileged or "host" in (host_config.pid_mode, host_config.ipc_mode)):
         return host_config.security_opt
     return [*options, "label=disable"]
-
-
-def _profile(text: str) -> Mapping[str, Any]:
-    try:
-        profile = msgspec.json.decode(text, type=dict[str, Any])
-    except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"opening seccomp profile failed: {error}") from None
-    if "defaultAction" not in profile:
-        raise InvalidArgument("opening seccomp profile failed: defaultAction is missing")
-    return profile
-
-
-def oci_seccomp(profile: str | Mapping[str, Any], capabilities: Collection[str]) -> str | Mapping[str, Any]:
-    """A profile in Docker's form as the OCI object: rules whose `includes`/`excludes` fit these capabilities."""
-    if isinstance(profile, str):
-        return profile
-    rules = [rule for rule in profile.get("syscalls") or [] if _applies(rule, capabilities)]
-    result: dict[str, Any] = {"defaultAction": profile["defaultAction"], "syscalls": [_rule(rule) for rule in rules]}
-    if "defaultErrnoRet" in profile:
-        result["defaultErrnoRet"] = profile["defaultErrnoRet"]
-    if profile.get("architectures"):
-        result["architectures"] = profile["architectures"]
-    return result
-
-
-def _applies(rule: Mapping[str, Any], capabilities: Collection[str]) -> bool:
-    includes, excludes = rule.get("includes") or {}, rule.get("excludes") or {}
-    arches = includes.get("arches") or ["amd64"]
-    return (
-        all(name in capabilities for name in includes.get("caps") or [])
-        and not any(name in capabilities for name in excludes.get("caps") or [])
-        and "amd64" in arches
-        and "amd64" not in (excludes.get("arches") or [])
-    )
-
-
-def _rule(rule: Mapping[str, Any]) -> dict[str, Any]:
-    result = {key: rule[key] for key in _RULE_KEYS if rule.get(key)}
-    if "name" in rule:
-        result["names"] = [rule["name"]]
-    return result

@@ -13,7 +13,8 @@ from api.errors import Internal, InvalidArgument
 from api.types.container import HostConfig
 from api.types.container import Resources as Limits
 from worker.engine.containers.config.config import as_list, command_line, merge_env
-from worker.engine.containers.config.security import apparmor_profile, check_security, oci_seccomp
+from worker.engine.containers.config.seccompprofile import oci_seccomp
+from worker.engine.containers.config.security import apparmor_profile, check_security
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord, MountRecord
 from worker.engine.interfaces import ProcessIO, Sandbox
@@ -118,7 +119,7 @@ def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host:
         own_cgroups=host_config.cgroupns_mode == "private" if host_config.cgroupns_mode else None,
         annotations=host_config.annotations or {},
         sysctls=_sysctls(host_config, all_groups=host.all_ids and around.remap.namespace is None),
-        seccomp_profile=oci_seccomp(security.seccomp, chosen),
+        seccomp_profile=oci_seccomp(security.seccomp, chosen, host),
         cgroup_parent=host_config.cgroup_parent or around.cgroup_parent,
         userns=around.remap.namespace,
         ids=around.remap.ids,

@@ -1,0 +1,1 @@
+"""Tests for an emulated arm64 machine."""
