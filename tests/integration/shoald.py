@@ -173,7 +173,7 @@ def unframed(data: bytes) -> list[tuple[int, bytes]]:
 
 
 @contextlib.contextmanager
-def running(*flags: str, checkout: Path | None = None, before: str = "") -> Iterator[Api]:
+def running(*flags: str, checkout: Path | None = None, before: str = "", python: Path | None = None) -> Iterator[Api]:
     """A daemon with data of its own, for the length of a block; that of another checkout if one is named.
 
     `before`: what a shell does in its namespaces first.
@@ -184,7 +184,7 @@ def running(*flags: str, checkout: Path | None = None, before: str = "") -> Iter
     places = ["--data-root", str(directory / "lib"), "--exec-root", str(directory / "run"), "-H", f"unix://{path}"]
     with open(directory / "log", "wb") as log:
         process = subprocess.Popen(
-            [*APART, "sh", "-ec", before + BOOT, sys.executable, *places, *flags],
+            [*APART, "sh", "-ec", before + BOOT, python or sys.executable, *places, *flags],
             stdout=log,
             stderr=log,
             stdin=subprocess.DEVNULL,
