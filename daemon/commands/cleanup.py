@@ -6,9 +6,11 @@ data.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
+import sys
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -17,6 +19,7 @@ from api.errors import Conflict, Internal, InvalidArgument
 from daemon.commands.unixhttp import UnixConnection
 from daemon.config import settings as daemon_config
 from daemon.config.settings import Config
+from worker.engine.networks.firewall import firewalld
 from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.kernel import nft
 from worker.engine.networks.kernel.links import Links
@@ -77,6 +80,10 @@ def clear_host(config: Config) -> None:
     finally:
         links.close()
     nft.remove_here(table)
+    try:
+        asyncio.run(firewalld.remove())
+    except Internal as error:
+        sys.stderr.write(f"warning: {error.message}\n")
     for top in (CGROUPS, *CGROUPS.glob("*/")):
         for path, _, _ in os.walk(top / DEFAULT_CGROUP_PARENT, topdown=False):
             with suppress(OSError):  # another daemon uses it

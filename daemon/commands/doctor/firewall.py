@@ -1,6 +1,6 @@
 """Foreign firewall rules that keep packets from containers, or other nodes from this node. Pure.
 
-`worker.engine.networks.passage` knows the chains in which the daemon makes a way for containers by itself.
+`worker.engine.networks.firewall.foreignrules` has the chains that the daemon opens for containers by itself.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from daemon.commands.doctor.findings import Finding, fault, ok, warning
+from worker.engine.networks.firewall.firewalld import ZONE
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
 
 OURS = "shoal_"
@@ -28,6 +29,8 @@ class BaseChain(msgspec.Struct, frozen=True):
     chain: Chain
     named: frozenset[int] | None = None
     """Ports named in rules of its table; None: some rules can't be read."""
+    zoned: bool = False
+    """Its table sends packets to the daemon's firewalld zone."""
 
 
 def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
@@ -41,6 +44,13 @@ def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
         and chain["family"] in ("ip", "inet")
         and not chain["table"].startswith(OURS)
     ]
+
+
+def uses_zone(listing: str) -> bool:
+    """From the JSON of `list table`."""
+    rules = (each["rule"]["expr"] for each in msgspec.json.decode(listing)["nftables"] if "rule" in each)
+    calls = (part.get("jump") or part.get("goto") for rule in rules for part in rule)
+    return {"target": f"filter_FWD_{ZONE}"} in calls
 
 
 def ports_named(listing: str) -> frozenset[int] | None:
@@ -96,7 +106,7 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
         (foreign_chain.family, foreign_chain.table, foreign_chain.chain) == (each.family, each.table, each.chain)
         for each in FOREIGN_CHAINS
     ):
-        if running and not any(called.startswith(OWN) for called in chain.calls()):
+        if running and not base_chain.zoned and not any(called.startswith(OWN) for called in chain.calls()):
             yield fault(
                 "firewall",
                 f"{name} refuses packets of containers, and shoald could not make a way through it",

@@ -224,6 +224,7 @@ def _by_nft() -> list[BaseChain]:
                 hook,
                 foreignrules.read(ask(f"list chain {foreign_chain.address} {foreign_chain.chain}")),
                 firewall.ports_named(ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
+                zoned=foreign_chain.table == "firewalld" and firewall.uses_zone(ask("list table inet firewalld")),
             )
             for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))
         ]

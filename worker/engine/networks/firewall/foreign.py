@@ -1,14 +1,15 @@
-"""Keeps a way through other programs' firewalls open, in nftables and in the older iptables. `passage` says how."""
+"""Lets packets of containers pass other firewalls: firewalld, nftables and the older iptables. See `foreignrules`."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from pathlib import Path
 
 from api.errors import Internal
 from base.offload import Pool
 from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.firewall.firewalld import Firewalld
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 from worker.engine.networks.kernel.nft import Nft
 from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
@@ -27,6 +28,7 @@ class Firewalls:
         self._own = own
         self._nft = nft
         self._pool = pool
+        self._firewalld = Firewalld()
         self._states: Mapping[ForeignChain, bytes] = {}
         """Of the older iptables, when we last looked."""
         self._failures: dict[str, str] = {}
@@ -36,36 +38,32 @@ class Firewalls:
 
     async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
-        deciding = {
-            foreign_chain.family
-            for foreign_chain in foreignrules.FOREIGN_CHAINS
-            if await self._tried(f"nft {foreign_chain.address}", self._by_nft, foreign_chain, networks)
-        }
+        in_zone = await self._tried("firewalld", self._firewalld.update([record.bridge for record in networks]))
+        deciding = set()
+        for foreign_chain in foreignrules.FOREIGN_CHAINS:
+            # Our chain in firewalld's table is the fallback for a firewalld whose API can't be used.
+            through_chain = () if in_zone and foreign_chain.table == "firewalld" else networks
+            if await self._tried(f"nft {foreign_chain.address}", self._by_nft(foreign_chain, through_chain)):
+                deciding.add(foreign_chain.family)
         for foreign_chain in await self._pool.run(_older):
             if await self._tried(
-                f"iptables-legacy {foreign_chain.address}", self._by_iptables, foreign_chain, networks
+                f"iptables-legacy {foreign_chain.address}", self._by_iptables(foreign_chain, networks)
             ):
                 deciding.add(foreign_chain.family)
         self._states = await self._pool.run(_states)
         self.deciding = frozenset(deciding)
 
-    async def _tried(
-        self,
-        name: str,
-        work: Callable[[ForeignChain, Sequence[NetworkRecord]], Awaitable[bool]],
-        foreign_chain: ForeignChain,
-        networks: Sequence[NetworkRecord],
-    ) -> bool:
-        """Returns whether this firewall decides on all packets that are forwarded."""
-        failure, decides = "", False
+    async def _tried(self, name: str, work: Awaitable[bool]) -> bool:
+        """Returns the result of `work`, or False if it fails."""
+        failure, result = "", False
         try:
-            decides = await work(foreign_chain, networks)
+            result = await work
         except Internal as error:
             failure = error.message
         if failure and failure != self._failures.get(name):
             log.warning("no way through another program's firewall firewall='%s' error=%s", name, failure)
         self._failures[name] = failure
-        return decides
+        return result
 
     def moved(self) -> bool:
         """Whether the older iptables have changed since the last call. Blocks the event loop, but for less time than a
@@ -81,6 +79,7 @@ class Firewalls:
         step = await self._decide(foreign_chain, networks, theirs, known)
         if step is not None:
             await self._nft.run(foreignrules.as_nft(foreign_chain, step))
+            self._updated(foreign_chain)
         return foreignrules.decides(theirs, _refusing(known))
 
     async def _chain(self, foreign_chain: ForeignChain, name: str) -> Chain | None:
@@ -96,6 +95,7 @@ class Firewalls:
         step = await self._decide(foreign_chain, networks, theirs, others)
         if step is not None:
             await self._pool.run(legacy.perform, foreign_chain, step)
+            self._updated(foreign_chain)
         return foreignrules.decides(theirs, _refusing(others))
 
     async def _decide(
@@ -104,12 +104,10 @@ class Firewalls:
         apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
         rules = foreignrules.wanted(foreign_chain, networks, apart)
         now = others.get(self._own, Chain(False, ()))
-        step = foreignrules.decide(foreign_chain, theirs, _refusing(others), self._own, now, rules)
-        if step is not None:
-            log.info(
-                "our chain in another program's firewall is put right chain='%s %s'", foreign_chain.address, self._own
-            )
-        return step
+        return foreignrules.decide(foreign_chain, theirs, _refusing(others), self._own, now, rules)
+
+    def _updated(self, foreign_chain: ForeignChain) -> None:
+        log.info("updated our chain in another program's firewall chain='%s %s'", foreign_chain.address, self._own)
 
 
 def _refusing(others: Mapping[str, Chain]) -> list[str]:
