@@ -65,7 +65,9 @@ class Engine:
         self.plugins = Plugins(data, run, reaching, self.events, clock, config.runtime)
         self.finder = Finder(managed=self.plugins)
         self.volumes = VolumeStore(self.records, data, self.events, clock, self.finder, self.remap.ids.root)
-        self.runtime = Runtimes(run, config.runtime, config.runtimes, clock)
+        self.runtime = Runtimes(
+            run, config.runtime, config.runtimes, clock, always_scope=config.cgroup_driver == "systemd"
+        )
         self.containers = Containers(
             records=self.records,
             runtime=self.runtime,

@@ -34,7 +34,7 @@ from api.types.system import (
 )
 from api.wire import versions
 from api.wire.architectures import architecture_of
-from base import smallfiles
+from base import cpus, smallfiles
 from base.clock import Clock, rfc3339nano
 from daemon import VERSION
 from daemon.config.settings import Config
@@ -46,6 +46,7 @@ from worker.engine.events.bus import Subscription
 from worker.engine.images.views import count_images
 from worker.engine.logs.drivers.options import DRIVERS
 from worker.engine.pluginclient.protocol import LOG
+from worker.engine.runtime import scopes
 from worker.engine.runtime.host import Host, read_host
 
 NETWORK_DRIVERS = ("bridge", "host", "macvlan", "null", "overlay")
@@ -143,7 +144,7 @@ class System:
             operating_system=_release().get("PRETTY_NAME", "Linux"),
             architecture=platform.machine(),
             registry_config=_registries(self._config),
-            ncpu=len(os.sched_getaffinity(0)),
+            ncpu=len(cpus.for_containers()),
             mem_total=self._memory,
             http_proxy=os.environ.get("HTTP_PROXY", ""),
             https_proxy=os.environ.get("HTTPS_PROXY", ""),
@@ -163,6 +164,7 @@ class System:
             init_binary=Path(self._host.init).name,
             pids_limit=self._host.pids,
             kernel_memory_tcp=self._host.kernel_tcp,
+            cgroup_driver=self._config.cgroup_driver if scopes.systemd_runs() else "cgroupfs",
             cgroup_version=str(self._host.cgroup_version),
             os_version=_release().get("VERSION_ID", ""),
             warnings=[*_warnings(self._config, self._host), *(swarm.warnings or ())],
@@ -272,6 +274,8 @@ def _warnings(config: Config, host: Host) -> list[str]:
                 f"WARNING: API is accessible on {how[0]}://{listener.partition('://')[2]} without {how[1]}. Access to "
                 "the remote API is equivalent to root access on the host."
             )
+    if config.cgroup_driver == "systemd" and not scopes.systemd_runs():
+        found.append("WARNING: native.cgroupdriver=systemd has no effect: systemd does not run this host")
     if not host.memory:
         found.append("WARNING: No memory limit support")
     if not host.swap_limit:

@@ -96,6 +96,7 @@ class Config(msgspec.Struct, frozen=True):
     runtimes: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     """Commands of the runtimes with a name for containers."""
     cgroup_parent: str = "shoal"
+    cgroup_driver: str = "cgroupfs"
     userns_remap: str = ""
     ids: IdMap = SAME
     """The ids behind `userns_remap` on this host (daemon/userns.py)."""
@@ -187,6 +188,7 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
             with refusals.gathered():
                 foreign.check(settings.pop(foreign.key))
                 idle.append(f"{foreign.key}: {foreign.why}")
+    idle += _read_exec_opts(settings)
     if settings.pop("debug", False):
         settings["log-level"] = "debug"
     for key, reader in READERS.items():
@@ -199,6 +201,18 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
             values[key] = tuple(str(item) for item in value)
     values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
     return Config(**values, containers=containers, without_effect=tuple(idle))
+
+
+def _read_exec_opts(settings: dict[str, Any]) -> list[str]:
+    """Takes the cgroup driver. Returns the other options, which have no effect."""
+    idle = []
+    for option in settings.pop("exec-opts", ()):
+        key, _, value = (word.strip() for word in str(option).partition("="))
+        if key.lower() == "native.cgroupdriver" and value in ("cgroupfs", "systemd"):
+            settings["cgroup-driver"] = value
+        else:
+            idle.append(f"exec-opts: {option}: only native.cgroupdriver=cgroupfs and =systemd are supported")
+    return idle
 
 
 def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:

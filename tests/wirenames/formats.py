@@ -122,6 +122,8 @@ FRAMES = {
     "started": frames.STARTED,
     "exit": frames.EXIT,
     "listening": frames.LISTENING,
+    "create": frames.CREATE,
+    "oom": frames.OOM,
 }
 DICT_PROTOCOLS = {
     "monitor": (monitor, jsonfile),

@@ -3,7 +3,6 @@ rest."""
 
 from __future__ import annotations
 
-import os
 import platform
 import socket
 from collections.abc import Iterable, Mapping
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
+from base import cpus
 from base.clock import NS
 
 MEMINFO = Path("/proc/meminfo")
@@ -37,7 +37,7 @@ def describe(
         hostname=socket.gethostname(),
         os="linux",
         architecture=platform.machine(),
-        nano_cpus=len(os.sched_getaffinity(0)) * NS,
+        nano_cpus=len(cpus.for_containers()) * NS,
         memory_bytes=memory_bytes(MEMINFO.read_text()),
         engine=EngineDescription(engine_version=engine_version, labels=dict(labels), plugins=sorted(plugins)),
         level=LEVEL,

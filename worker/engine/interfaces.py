@@ -123,6 +123,10 @@ class Process(Protocol):
         """The process's end. May be called many times, also after a restart of the daemon."""
         ...
 
+    async def next_oom(self) -> bool:
+        """Wait until the OOM killer kills a process of this container. False once the main process has ended."""
+        ...
+
     async def attach(self) -> Stream:
         """Attach to the output from now on; raises Conflict for an ended process."""
         ...
@@ -169,6 +173,11 @@ class Runtime(Protocol):
 
     async def pids(self, container_id: str) -> list[int]:
         """All processes of the container, as host pids."""
+        ...
+
+    def cgroup(self, pid: int) -> str:
+        """The cgroup of the container with this main process, which may have moved into a child. Empty for an unknown
+        process. Threads may call this."""
         ...
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:

@@ -39,10 +39,10 @@ from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
 from api.types.usage import CounterSample
 from api.wire import publishing
+from base import cpus
 from base.clock import NS
 from base.supervise import to_its_end
 from worker.engine.containers.dockerpaths import of_dockerd
-from worker.engine.containers.inspect.stats import read_counters
 from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
@@ -76,6 +76,8 @@ class ContainerApi(ContainerLogs, Protocol):
     ) -> CreateResponse: ...
 
     async def connect_network(self, ref: str, network: str, settings: EndpointSettings | None) -> None: ...
+
+    def counters(self, pid: int) -> CounterSample | None: ...
 
     async def start(self, ref: str) -> None: ...
 
@@ -199,7 +201,7 @@ class EngineAdapter:
         interfaces = await self._networks.interfaces() if task.host_ports and publishing.wanted(task.labels) else {}
         body = create_body(
             task,
-            len(os.sched_getaffinity(0)),
+            len(cpus.for_containers()),
             options=self._options,
             of_interface=lambda name: interfaces.get(name, ()),
         )
@@ -271,7 +273,7 @@ class EngineAdapter:
         ]
 
     def counters(self, pid: int) -> CounterSample | None:
-        return read_counters(pid)
+        return self._containers.counters(pid)
 
     def logs(
         self, task_id: str, container_id: str, wanted: LogsWanted, over: asyncio.Event

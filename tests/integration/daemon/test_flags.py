@@ -20,6 +20,24 @@ def test_the_cgroup_parent() -> None:
         assert api.inspect(api.create(""))["HostConfig"]["CgroupParent"] == ""
 
 
+def test_cdi_hooks_run_and_devices_belong_to_the_user(tmp_path: Path) -> None:
+    stages = ["createRuntime", "poststart", "poststop"]
+    hooks = [
+        {"hookName": name, "path": "/bin/sh", "args": ["sh", "-c", f"echo {name} >>{tmp_path}/ran"]} for name in stages
+    ]
+    nodes = [
+        {"path": "/dev/mine", "hostPath": "/dev/zero", "fileMode": 0o600},
+        {"path": "/dev/roots", "hostPath": "/dev/zero", "uid": 0, "gid": 0},
+    ]
+    devices = [{"name": "x", "containerEdits": {"deviceNodes": nodes, "hooks": hooks}}]
+    (tmp_path / "acme.json").write_text(json.dumps({"cdiVersion": "0.5.0", "kind": "acme.org/dev", "devices": devices}))
+    with running("--cdi-spec-dir", str(tmp_path)) as api:
+        host = {"DeviceRequests": [{"Driver": "cdi", "DeviceIDs": ["acme.org/dev=x"]}]}
+        script = "stat -c %u:%g /dev/mine /dev/roots; head -c 2 /dev/mine | wc -c"
+        assert api.at(NEWEST).output("sh", "-c", script, host=host, User="1000:7") == "1000:7\n0:0\n2\n"
+        assert (tmp_path / "ran").read_text().split() == stages
+
+
 def test_devices_that_drivers_bring(tmp_path: Path) -> None:
     """`--gpus` by NVIDIA's hook, which has to be on the PATH, and `--device KIND=NAME` by files."""
     hook = tmp_path / "bin/nvidia-container-runtime-hook"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
-
 from api.types.usage import CounterSample, TaskUsage
 from base.clock import NS
 from tests.unit.manager.make import Clock
 from worker.agent.taskstats import TaskStats
 from worker.engine.containers.inspect.stats import read_counters
+from worker.engine.runtime.cgroups import find_groups
 
 
 async def test_a_use_is_the_difference_of_two_readings() -> None:
@@ -37,6 +36,6 @@ async def test_a_restarted_container_begins_again() -> None:
     assert await usages.since({"a": 9}) == {"a": TaskUsage(nano_cpus=0, memory_bytes=100)}
 
 
-def test_the_counters_of_a_process_that_has_ended_are_unknown() -> None:
-    assert read_counters(os.getpid()) is not None
-    assert read_counters(2**22 + 1) is None
+def test_the_counters_of_a_container_that_has_ended_are_unknown() -> None:
+    assert read_counters(find_groups("/")) is not None
+    assert read_counters(find_groups("/shoal/ended")) is None

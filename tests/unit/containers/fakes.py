@@ -81,6 +81,10 @@ class FakeProcess:
     async def wait(self) -> Exit:
         return await asyncio.shield(self.exit)
 
+    async def next_oom(self) -> bool:
+        await self.wait()
+        return False
+
     async def attach(self) -> FakeStream:
         if self.exit.done():
             raise Conflict("the process has ended")
@@ -121,6 +125,9 @@ class FakeRuntime:
 
     def expect(self) -> None:
         pass
+
+    def cgroup(self, pid: int) -> str:
+        return ""
 
     async def create(self, plan: ContainerPlan) -> FakeProcess:
         if self.refuses is not None:

@@ -51,9 +51,10 @@ def test_the_default_columns_come_from_proc() -> None:
 
 def test_cgroups_are_found_for_both_versions(tmp_path: Path) -> None:
     (tmp_path / "memory").mkdir()
-    mixed = stats.find_groups("5:memory:/shoal/x\n0::/shoal/x\n", tmp_path)
+    mixed = stats.find_groups("/shoal/x", tmp_path)
     assert (mixed.version, mixed.directory("memory")) == (1, tmp_path / "memory/shoal/x")
-    unified = stats.find_groups("0::/shoal/x\n", tmp_path)
+    (tmp_path / "cgroup.controllers").touch()
+    unified = stats.find_groups("/shoal/x", tmp_path)
     assert (unified.version, unified.directory("memory")) == (2, tmp_path / "shoal/x")
 
 

@@ -17,7 +17,7 @@ from worker.engine.containers.config.defaults import Defaults
 
 AS_FOUND = {
     "builder": {"gc": {"defaultKeepStorage": "20GB", "enabled": True}, "entitlements": {"network-host": True}},
-    "exec-opts": ["native.cgroupdriver=systemd"],
+    "exec-opts": ["isolation=process"],
     "experimental": False,
     "features": {"buildkit": True},
     "iptables": True,

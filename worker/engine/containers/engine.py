@@ -143,7 +143,9 @@ class Containers:
         self.top = Top(deps).top
         changes = Changes(deps, rootfs)
         self.changes, self.written = changes.changes, changes.written
-        self.stats = Stats(deps).read
+        stats = Stats(deps)
+        self.stats = stats.read
+        self.counters = stats.counters
         self.export = Exporter(deps, rootfs).export
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes

@@ -17,7 +17,7 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument
 from api.types.container import DeviceRequest
-from worker.engine.runtime.cdiedits import Edits, Hook
+from worker.engine.runtime.cdiedits import UNSET_ID, Edits, Hook
 from worker.engine.runtime.host import DeviceNode, device_node
 
 NVIDIA_HOOK: Final = "nvidia-container-runtime-hook"
@@ -163,4 +163,5 @@ def _edits(changes: _Changes) -> Edits:
 def _node(node: _Node) -> DeviceNode:
     found = device_node(node.host_path or node.path, node.path, node.permissions or "rwm")
     given = {"mode": node.file_mode, "uid": node.uid, "gid": node.gid}
+    found = msgspec.structs.replace(found, uid=UNSET_ID, gid=UNSET_ID)
     return msgspec.structs.replace(found, **{name: value for name, value in given.items() if value is not None})

@@ -10,6 +10,9 @@ import msgspec
 from worker.engine.runtime.host import DeviceNode
 from worker.engine.runtime.spec import device_of, rule_of
 
+UNSET_ID = -1
+"""In place of a device's user or group: that of the container's process."""
+
 
 class Hook(msgspec.Struct, frozen=True):
     """A program that the runtime runs while it makes the container."""
@@ -38,7 +41,7 @@ def apply(spec: dict[str, Any], edits: Iterable[Edits]) -> dict[str, Any]:
         process, linux = spec["process"], spec["linux"]
         names = {variable.partition("=")[0] for variable in each.env}
         process["env"] = [*(one for one in process["env"] if one.partition("=")[0] not in names), *each.env]
-        linux["devices"] = [*linux["devices"], *map(device_of, each.devices)]
+        linux["devices"] = [*linux["devices"], *(device_of(_owned(node, process["user"])) for node in each.devices)]
         linux["resources"]["devices"] = [*linux["resources"]["devices"], *map(rule_of, each.devices)]
         spec["mounts"] = [*spec["mounts"], *each.mounts]
         if each.groups:
@@ -50,3 +53,7 @@ def apply(spec: dict[str, Any], edits: Iterable[Edits]) -> dict[str, Any]:
                 program["timeout"] = hook.timeout_s
             spec.setdefault("hooks", {}).setdefault(hook.moment, []).append(program)
     return spec
+
+
+def _owned(node: DeviceNode, user: dict[str, Any]) -> DeviceNode:
+    return msgspec.structs.replace(node, **{key: user[key] for key in ("uid", "gid") if getattr(node, key) == UNSET_ID})

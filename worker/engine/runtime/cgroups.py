@@ -10,27 +10,16 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 
 class Groups(msgspec.Struct, frozen=True):
-    """Where the cgroup of a process is."""
+    """The directories of a cgroup."""
 
     version: int
-    controllers: dict[str, Path] = msgspec.field(default_factory=dict)
-    """v1: controller -> directory; v2: all under ``."""
+    root: Path
+    path: str
 
     def directory(self, controller: str) -> Path:
-        return self.controllers.get(controller if self.version == 1 else "", Path("/nonexistent"))
+        return self.root / (controller if self.version == 1 else "") / self.path
 
 
-def find_groups(text: str, root: Path) -> Groups:
-    """From the text of /proc/<pid>/cgroup. Mounted v1 controllers win."""
-    controllers: dict[str, Path] = {}
-    unified = ""
-    for line in text.splitlines():
-        _, names, path = line.split(":", 2)
-        for name in names.split(","):
-            if not name:
-                unified = path
-            elif (root / name).is_dir():
-                controllers[name] = root / name / path.lstrip("/")
-    if controllers:
-        return Groups(1, controllers)
-    return Groups(2, {"": root / unified.lstrip("/")})
+def find_groups(cgroup: str, root: Path = CGROUPS) -> Groups:
+    """`cgroup`: such as `/shoal/<id>`. /proc/<pid>/cgroup would be wrong for containers that create child cgroups."""
+    return Groups(2 if (root / "cgroup.controllers").exists() else 1, root, cgroup.strip("/"))

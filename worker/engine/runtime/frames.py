@@ -17,12 +17,14 @@ MAX_PAYLOAD = 1024 * 1024
 # both ways: data, by the number of the descriptor
 STDIN, STDOUT, STDERR = 0, 1, 2
 # to the monitor
-ATTACH, CONTROL, CLOSE_STDIN, DETACH, RESIZE, START = 10, 11, 12, 13, 14, 15
+ATTACH, CONTROL, CLOSE_STDIN, DETACH, RESIZE, START, CREATE = 10, 11, 12, 13, 14, 15, 16
+"""CREATE: to a monitor that waits until the daemon has moved it into a scope."""
 # from the monitor
-READY, FAILED, ENDED, STARTED, EXIT, LISTENING = 20, 21, 22, 23, 24, 25
+READY, FAILED, ENDED, STARTED, EXIT, LISTENING, OOM = 20, 21, 22, 23, 24, 25, 26
 """READY: JSON {"pid": N, "log": the log's present end, for attachers (jsonfile.place)}. FAILED: text. ENDED: nothing.
 STARTED: error text, empty after a good start. EXIT: JSON {"code", "at_ns", "oom", "error"}, the last frame of a
-connection. LISTENING: to the first control connection, once attachers can connect."""
+connection. LISTENING: to the first control connection, once attachers can connect. OOM: to control connections, the
+kernel has killed a process of the container."""
 
 
 class FrameError(Exception):

@@ -91,12 +91,14 @@ class Monitor:
         )
         self._log: JsonFileLog | None = None
         self._waiting = False
-        """The process is created for the first attacher."""
+        """The process is not created before the first attacher, or the frame CREATE."""
         self._pid = 0
         self._failure = ""
         self._exit: dict[str, Any] | None = None
         self._drain_until = 0.0
         self._oom: Oom | None = None
+        self._oom_unreported = False
+        """A process was killed while no daemon was connected."""
         self._peers.add(connection)
 
     def run(self) -> None:
@@ -109,7 +111,7 @@ class Monitor:
             self._log = JsonFileLog(self._plan["log_path"], self._plan["log_max_bytes"], self._plan["log_max_files"])
         for connection in self._peers:
             self._peers.send(connection, frames.LISTENING)
-        self._waiting = self._plan["await_attach"]
+        self._waiting = self._plan["await_attach"] or self._plan.get("await_create", False)
         if not self._waiting:
             self._create()
         while not self._failure and not self._finished():
@@ -123,7 +125,8 @@ class Monitor:
 
     def _turn(self) -> None:
         self._stdio.turn()
-        self._reactor.turn(self._timeout())
+        oom_expected = self._oom is not None and self._oom.poll()
+        self._reactor.turn(RETRY_SECONDS if oom_expected else self._timeout())
         self._peers.cut_off_stalled()
         if not self._stdio.reading:
             self._pace()
@@ -184,10 +187,19 @@ class Monitor:
             return
         self._pid = int(smallfiles.read(self._path("pid")))
         self._oom = Oom(self._pid)
+        if self._plan["start"]:
+            self._oom.watch(self._reactor, self._report_oom)
         for connection in self._peers:
             if connection.role == frames.CONTROL:
                 self._peers.send(connection, frames.READY, self._ready())
         self._reactor.claim(self._pid, self._ended)
+
+    def _report_oom(self) -> None:
+        daemons = [connection for connection in self._peers if connection.role == frames.CONTROL]
+        self._oom_unreported = not daemons
+        if self._exit is None:  # afterwards the exit reports it
+            for connection in daemons:
+                self._peers.send(connection, frames.OOM)
 
     def _ready(self, log: dict[str, Any] | None = None) -> bytes:
         return json.dumps({"pid": self._pid, "log": log}).encode()
@@ -247,6 +259,9 @@ class Monitor:
             self._stdio.resize(*frames.SIZE.unpack(payload))
         elif kind == frames.START:
             self._start(connection)
+        elif kind == frames.CREATE and self._waiting:
+            self._waiting = False
+            self._create()
 
     def _greet(self, connection: Connection, role: int) -> None:
         connection.role = role
@@ -255,7 +270,9 @@ class Monitor:
         elif self._pid or role == frames.ATTACH:
             log = self._log.position() if self._log is not None and role == frames.ATTACH else None
             self._peers.send(connection, frames.READY, self._ready(log))
-        if self._waiting and role == frames.ATTACH:
+        if self._oom_unreported and role == frames.CONTROL:
+            self._report_oom()
+        if self._waiting and role == frames.ATTACH and self._plan["await_attach"]:
             self._waiting = False
             self._create()
 

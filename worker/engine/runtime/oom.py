@@ -5,9 +5,17 @@ Standard library only.
 
 from __future__ import annotations
 
+import os
+import select
+import time
+from collections.abc import Callable
+
 from base import smallfiles
+from worker.engine.runtime.reactor import IN, Reactor
 
 ROOT = "/sys/fs/cgroup"
+KILL_SECONDS = 2.0
+"""Cgroup v1 notifies before it kills, so the count is polled for this time."""
 
 
 class Oom:
@@ -15,15 +23,68 @@ class Oom:
 
     def __init__(self, pid: int, root: str = ROOT) -> None:
         self._path = ""
+        self._before = self._seen = 0
+        self._poll_until = 0.0
+        self._killed: Callable[[], None] = lambda: None
         try:
             self._path = _counter_file(smallfiles.read(f"/proc/{pid}/cgroup"), root)
         except OSError:
             return  # the process has ended already: no cgroup, no count
-        self._before = self._count()
+        self._before = self._seen = self._count()
 
     def happened(self) -> bool:
         """True if the kernel killed a process here since this object was made; must be asked before the cgroup goes."""
-        return bool(self._path) and self._count() > self._before
+        return max(self._seen, self._count()) > self._before
+
+    def watch(self, reactor: Reactor, killed: Callable[[], None]) -> None:
+        """Call `killed` whenever the count grows. Does nothing without a memory controller."""
+        self._killed = killed
+        try:
+            counter = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError:
+            return
+        if self._path.endswith("memory.events"):
+            self._watch_v2(reactor, counter)
+        else:
+            self._watch_v1(reactor, counter)
+
+    def _watch_v2(self, reactor: Reactor, counter: int) -> None:
+        def changed(_: int) -> None:
+            try:
+                os.pread(counter, 4096, 0)  # acknowledges the notification
+            except OSError:  # the cgroup is gone
+                reactor.drop(counter)
+            self._look()
+
+        reactor.add(counter, select.EPOLLPRI, changed)
+
+    def _watch_v1(self, reactor: Reactor, counter: int) -> None:
+        def notified(_: int) -> None:
+            os.read(event, 8)
+            self._poll_until = time.monotonic() + KILL_SECONDS
+
+        try:
+            event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+            smallfiles.write(f"{os.path.dirname(self._path)}/cgroup.event_control", f"{event} {counter}")
+        except OSError:
+            return  # real-time kernels have no such notifications: the kill is reported at the container's end
+        finally:
+            os.close(counter)
+        reactor.add(event, IN, notified)
+
+    def poll(self) -> bool:
+        """Look at the count if a kill is expected. Returns whether to call again soon."""
+        if not self._poll_until:
+            return False
+        if time.monotonic() > self._poll_until:
+            self._poll_until = 0.0
+        self._look()
+        return True
+
+    def _look(self) -> None:
+        if (count := self._count()) > self._seen:
+            self._seen = count
+            self._killed()
 
     def _count(self) -> int:
         try:

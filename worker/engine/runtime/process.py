@@ -38,6 +38,9 @@ class EndedProcess:
     async def wait(self) -> Exit:
         return self._exit
 
+    async def next_oom(self) -> bool:
+        return False
+
     async def attach(self) -> MonitorStream:
         raise Conflict("the process has ended")
 
@@ -62,6 +65,8 @@ class MonitoredProcess(asyncio.Protocol):
         self._exit: asyncio.Future[Exit] = loop.create_future()
         self._left: asyncio.Future[None] = loop.create_future()
         self._started: deque[asyncio.Future[str]] = deque()
+        self._oom = asyncio.Event()
+        """Also set at the end, to wake `next_oom`."""
         self._pidfd = -1
         self._first: MonitorStream | None = None
 
@@ -81,6 +86,8 @@ class MonitoredProcess(asyncio.Protocol):
                 _resolve(self._ready, payload.decode(errors="replace") or "the runtime failed")
             elif kind == frames.STARTED and self._started:
                 _resolve(self._started.popleft(), payload.decode(errors="replace"))
+            elif kind == frames.OOM:
+                self._oom.set()
             elif kind == frames.EXIT:
                 self._ended(parse_exit(payload))
 
@@ -111,6 +118,7 @@ class MonitoredProcess(asyncio.Protocol):
             os.close(self._pidfd)
             self._pidfd = -1
         _resolve(self._exit, exit)
+        self._oom.set()
 
     # --- for the runtime -----------------------------------------------------------------------------------------
 
@@ -126,6 +134,16 @@ class MonitoredProcess(asyncio.Protocol):
         """
         await asyncio.shield(self._listening)
         self._first = await self._connect_stream()
+
+    async def monitor_pid(self) -> int:
+        """Of a new monitor. Raises OSError if the monitor failed."""
+        await asyncio.shield(self._listening)
+        return int((self.directory / "monitor.pid").read_text())
+
+    def create(self) -> None:
+        """Let a monitor with `await_create` go on."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(frames.frame(frames.CREATE))
 
     async def start(self) -> str:
         """Let the created process run; returns the error, or ""."""
@@ -172,6 +190,12 @@ class MonitoredProcess(asyncio.Protocol):
 
     async def wait(self) -> Exit:
         return await asyncio.shield(self._exit)
+
+    async def next_oom(self) -> bool:
+        if not self.ended:
+            await self._oom.wait()
+            self._oom.clear()
+        return not self.ended
 
     async def attach(self) -> MonitorStream:
         if self._first is not None:

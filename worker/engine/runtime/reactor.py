@@ -13,6 +13,8 @@ from collections.abc import Callable
 
 _ENVIRONMENT = dict(os.environb)
 """Made before monitors are forked: `os.environ` would be encoded again in the memory of each."""
+_IGNORED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE, signal.SIGCHLD, signal.SIGXFSZ)
+"""By the zygote, or by Python itself."""
 IN, OUT, GONE = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP | select.EPOLLERR
 
 
@@ -86,7 +88,7 @@ class Reactor:
             _ENVIRONMENT,
             file_actions=actions,
             setsigmask=[],
-            setsigdef=[signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE, signal.SIGCHLD],
+            setsigdef=_IGNORED,
         )
         self._children[pid] = ended
 

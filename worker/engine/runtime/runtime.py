@@ -25,7 +25,7 @@ from base import faultpoint, smallfiles
 from base.clock import Clock, SystemClock
 from base.supervise import TaskOwner, alongside, to_its_end
 from worker.engine.interfaces import ContainerPlan, Exit, Process, ProcessIO
-from worker.engine.runtime import freezer
+from worker.engine.runtime import freezer, scopes
 from worker.engine.runtime.bpf_cache import BpfCache
 from worker.engine.runtime.cgroupwarmup import CgroupWarmup
 from worker.engine.runtime.crun import Crun
@@ -49,17 +49,30 @@ class MonitorRuntime:
     """`interfaces.Runtime` over crun and our own monitors."""
 
     def __init__(
-        self, exec_root: Path, *, binary: str = "crun", arguments: Sequence[str] = (), clock: Clock | None = None
+        self,
+        exec_root: Path,
+        *,
+        binary: str = "crun",
+        arguments: Sequence[str] = (),
+        clock: Clock | None = None,
+        always_scope: bool = False,
     ) -> None:
+        """`always_scope`: see `scopes.place`."""
         self._monitors = exec_root / "m"
         self._execs = exec_root / "x"
         self._seccomp = exec_root / "seccomp"
         self._crun = Crun(binary, exec_root / "crun", arguments)
         self._clock = clock or SystemClock()
-        self._zygote = ZygoteLink(binary)
+        self._zygote = ZygoteLink(binary, self._place_zygote)
+        self._systemd = scopes.systemd_runs()
+        self._always_scope = always_scope
+        self._shared_scope = False
+        """The zygote is in `scopes.SHARED`."""
         self._owner = TaskOwner("runtime")
         self._grace = CgroupWarmup()
         self._running: dict[str, MonitoredProcess] = {}
+        self._cgroups: dict[int, str] = {}
+        """Of running containers, by the pid of the main process."""
         self._exec_processes: dict[Path, MonitoredProcess] = {}
         self._bpf: BpfCache | None = None
 
@@ -78,6 +91,15 @@ class MonitorRuntime:
             directory.chmod(0o700)
         self._bpf = BpfCache(self._seccomp, await self._crun.version())
         await self._zygote.start()
+
+    async def _place_zygote(self, pid: int) -> None:
+        self._shared_scope = False
+        if self._systemd and scopes.unified():
+            try:
+                await scopes.enter(scopes.SHARED, pid)
+                self._shared_scope = True
+            except Internal as error:
+                log.warning("containers get cgroups that systemd does not know error=%s", error.message)
 
     async def close(self) -> None:
         """Let go of all containers, which run on."""
@@ -132,15 +154,21 @@ class MonitorRuntime:
             raise Conflict(f"container {plan.id} exists already")
         if plan.id in self._running or self.has(plan.id):
             await self.delete(plan.id)
+        cgroup, scope = plan.spec.get("linux", {}).get("cgroupsPath", ""), None
+        if self._systemd:
+            await self._zygote.start()
+            cgroup, scope = scopes.place(cgroup, shared=self._shared_scope, always_scope=self._always_scope)
         directory = self._directory(plan.id)
         directory.mkdir(mode=0o700)
         faultpoint.reach("monitor.directory")
         try:
             smallfiles.write(f"{directory}/id", plan.id)
-            smallfiles.write(f"{directory}/cgroup", plan.spec.get("linux", {}).get("cgroupsPath", ""))
+            smallfiles.write(f"{directory}/cgroup", cgroup)
             plan.exit_file.unlink(missing_ok=True)
             assert self._bpf is not None, "the runtime is not open"
             spec = self._crun.suited(plan.spec)
+            if cgroup:
+                spec["linux"] = spec["linux"] | {"cgroupsPath": cgroup}
             key = self._bpf.apply(spec)
             smallfiles.write(f"{plan.bundle}/config.json", msgspec.json.encode(spec))
             crun = self._crun
@@ -151,8 +179,10 @@ class MonitorRuntime:
                 create=crun.argv_create(plan.id, plan.bundle, directory, tty=plan.io.tty),
                 start=crun.argv_start(plan.id, directory),
                 cleanup=crun.argv_delete(plan.id),
-                state=crun.state(plan.id),
-                cgroup=plan.spec.get("linux", {}).get("cgroupsPath", ""),
+                # The fast path replaces the two calls of the OCI runtime that run these hooks.
+                state="" if {"poststart", "poststop"} & spec.get("hooks", {}).keys() else crun.state(plan.id),
+                cgroup=cgroup,
+                scope=scope,
                 oom_score_adj=plan.spec["process"].get("oomScoreAdj"),
             )
             faultpoint.reach("monitor.forked")
@@ -166,6 +196,7 @@ class MonitorRuntime:
         if key:
             await asyncio.to_thread(self._bpf.keep, key, crun.root / plan.id / "seccomp.bpf")
         self._running[plan.id] = process
+        self._cgroups[process.pid] = cgroup
         faultpoint.reach("monitor.created")
         return process
 
@@ -188,6 +219,7 @@ class MonitorRuntime:
             # The monitor went meanwhile, and has left its exit file; or the monitor was killed.
             return await self._adopt_ended(container_id, directory, exit_file)
         self._running[container_id] = process
+        self._cgroups[process.pid] = _cgroup(process)
         return process
 
     async def _adopt_ended(self, container_id: str, directory: Path, exit_file: Path) -> Process | None:
@@ -204,6 +236,8 @@ class MonitorRuntime:
     async def delete(self, container_id: str) -> None:
         process = self._running.pop(container_id, None) or await self._find(container_id)
         if process is not None:
+            if self.cgroup(process.pid) == _cgroup(process):  # else another container has this pid by now
+                self._cgroups.pop(process.pid, None)
             if not process.ended:
                 try:
                     await self._kill(process, signal.SIGKILL)
@@ -228,7 +262,9 @@ class MonitorRuntime:
     async def _sweep(self, container_id: str) -> None:
         """Remove all traces of the container."""
         await self._crun.delete(container_id)
-        freezer.remove_stray_directory(_read(self._directory(container_id) / "cgroup"))
+        cgroup = _read(self._directory(container_id) / "cgroup")
+        freezer.remove_stray_directory(cgroup)
+        scopes.remove_v1_directories(cgroup)
         for directory in self._directories(container_id):
             self._exec_processes.pop(directory, None)
             _remove(directory)
@@ -300,6 +336,7 @@ class MonitorRuntime:
         cleanup: list[str] | None = None,
         state: str = "",
         cgroup: str = "",
+        scope: scopes.Scope | None = None,
         oom_score_adj: int | None = None,
     ) -> MonitoredProcess:
         plan = {
@@ -321,6 +358,7 @@ class MonitorRuntime:
             "exit_file": str(exit_file),
             # An exec's output is kept until its client can attach.
             "await_attach": start is None and not io.detached,
+            "await_create": scope is not None,
         }
         control = await self._zygote.fork_monitor(plan)
         container_id = "" if start is None else start[-1]
@@ -332,6 +370,13 @@ class MonitorRuntime:
             except (OSError, Conflict) as error:
                 process.close()
                 raise Internal(f"the monitor failed: {_trace(directory)}") from error
+        if scope is not None:
+            try:
+                await scopes.enter(scope, await process.monitor_pid())
+            except BaseException:
+                process.close()  # the monitor ends
+                raise
+            process.create()
         return process
 
     # --- dead monitors -------------------------------------------------------------------------------------------
@@ -379,6 +424,9 @@ class MonitorRuntime:
 
     async def pids(self, container_id: str) -> list[int]:
         return freezer.processes(_cgroup(self._process(container_id)))
+
+    def cgroup(self, pid: int) -> str:
+        return self._cgroups.get(pid, "") if pid else ""
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:
         file = self._process(container_id).directory / "resources.json"

@@ -27,14 +27,18 @@ OWN_RUNTIMES = ("crun", "runc", "default", "io.containerd.runc.v2")
 class Runtimes:
     """`interfaces.Runtime`. `others` are found by the name in a plan."""
 
-    def __init__(self, exec_root: Path, binary: str, others: Mapping[str, Command], clock: Clock) -> None:
-        self._default = MonitorRuntime(exec_root, binary=binary, clock=clock)
+    def __init__(
+        self, exec_root: Path, binary: str, others: Mapping[str, Command], clock: Clock, *, always_scope: bool = False
+    ) -> None:
+        self._default = MonitorRuntime(exec_root, binary=binary, clock=clock, always_scope=always_scope)
         self._root = exec_root / "r"
         left = {path.parent.name: json.loads(path.read_text()) for path in self._root.glob("*/command")}
         self._commands = left | dict(others)
         self._offered = frozenset(others)
         self._others = {
-            name: MonitorRuntime(self._root / name, binary=command[0], arguments=command[1:], clock=clock)
+            name: MonitorRuntime(
+                self._root / name, binary=command[0], arguments=command[1:], clock=clock, always_scope=always_scope
+            )
             for name, command in self._commands.items()
         }
         self._open: set[str] = set()
@@ -96,6 +100,9 @@ class Runtimes:
 
     async def pids(self, container_id: str) -> list[int]:
         return await self._of(container_id).pids(container_id)
+
+    def cgroup(self, pid: int) -> str:
+        return next(filter(None, (each.cgroup(pid) for each in (self._default, *self._others.values()))), "")
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:
         await self._of(container_id).update(container_id, resources)

@@ -19,7 +19,7 @@ import sys
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))))
 
-from worker.engine.runtime import memfd, monitor, nulldevice
+from worker.engine.runtime import inheritance, memfd, monitor, nulldevice
 
 MAX_MESSAGE = 64 * 1024
 
@@ -54,4 +54,5 @@ def serve(daemon: socket.socket, program: str) -> None:
 if __name__ == "__main__":
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), hard))
+    inheritance.reset()
     serve(socket.socket(fileno=int(sys.argv[1])), memfd.copy(sys.argv[2]))

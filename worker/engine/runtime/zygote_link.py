@@ -7,6 +7,7 @@ import json
 import logging
 import socket
 import sys
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,9 @@ _SEND_TRIES = 200
 class ZygoteLink:
     """A zygote process."""
 
-    def __init__(self, runtime: str) -> None:
-        """`runtime` is the monitors' program."""
+    def __init__(self, runtime: str, started: Callable[[int], Awaitable[None]]) -> None:
+        """`runtime` is the monitors' program. `started` gets the pid of each zygote before it forks a monitor."""
+        self._started = started
         self._runtime = runtime
         self._process: asyncio.subprocess.Process | None = None
         self._socket: socket.socket | None = None
@@ -87,7 +89,8 @@ class ZygoteLink:
                     env=_ENVIRONMENT,
                     cwd="/",
                 )
-            except OSError:
+                await self._started(self._process.pid)
+            except BaseException:
                 ours.close()
                 raise
         ours.setblocking(False)

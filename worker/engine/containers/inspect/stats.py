@@ -16,7 +16,7 @@ from api.types.usage import CounterSample
 from base.clock import rfc3339nano
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.store import Container
-from worker.engine.runtime.cgroups import CGROUPS, Groups, find_groups
+from worker.engine.runtime.cgroups import Groups, find_groups
 
 PERIOD_S = 1.0
 _COUNTERS = ("rx_bytes", "rx_packets", "rx_errors", "rx_dropped", "tx_bytes", "tx_packets", "tx_errors", "tx_dropped")
@@ -74,8 +74,14 @@ class Stats:
             "id": container.id,
             "name": f"/{container.record.name}",
         }
-        numbers = await self._deps.disk.run(read_numbers, pid) if pid else empty_numbers()
+        cgroup = self._deps.runtime.cgroup(pid)
+        numbers = await self._deps.disk.run(read_numbers, pid, cgroup) if cgroup else empty_numbers()
         return document | numbers
+
+    def counters(self, pid: int) -> CounterSample | None:
+        """See `read_counters`; `pid` is the container's main process."""
+        cgroup = self._deps.runtime.cgroup(pid)
+        return read_counters(find_groups(cgroup)) if cgroup else None
 
 
 def empty_numbers() -> dict[str, Any]:
@@ -95,10 +101,10 @@ def _no_cpu() -> dict[str, Any]:
     }
 
 
-def read_numbers(pid: int) -> dict[str, Any]:
+def read_numbers(pid: int, cgroup: str) -> dict[str, Any]:
     """All numbers of the container with main process `pid`; blocking. Empty for an ended process."""
+    groups = find_groups(cgroup)
     try:
-        groups = find_groups(Path(f"/proc/{pid}/cgroup").read_text(), CGROUPS)
         device_lines = Path(f"/proc/{pid}/net/dev").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return empty_numbers()
@@ -110,13 +116,8 @@ def read_numbers(pid: int) -> dict[str, Any]:
     } | ({"networks": networks} if (networks := parse_net_dev(device_lines)) else {})
 
 
-def read_counters(pid: int) -> CounterSample | None:
-    """CPU time and memory of the container with main process `pid`, in a few reads; blocking. None for an ended
-    process."""
-    try:
-        groups = find_groups(Path(f"/proc/{pid}/cgroup").read_text(), CGROUPS)
-    except (FileNotFoundError, ProcessLookupError):
-        return None
+def read_counters(groups: Groups) -> CounterSample | None:
+    """CPU time and memory of a container, in a few reads; blocking. None if the container has ended."""
     memory = groups.directory("memory")
     details = _pairs(memory / "memory.stat")
     if groups.version == 1:
@@ -125,7 +126,8 @@ def read_counters(pid: int) -> CounterSample | None:
     else:
         cpu_ns = _pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
         held, unneeded = _number(memory / "memory.current"), details.get("inactive_file", 0)
-    return CounterSample(cpu_ns, max(0, held - unneeded))
+    ended = not (memory.is_dir() or groups.directory("cpuacct").is_dir())
+    return None if ended else CounterSample(cpu_ns, max(0, held - unneeded))
 
 
 def parse_net_dev(text: str) -> dict[str, dict[str, int]]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import socket
 from collections.abc import Collection, Sequence
 
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument, NotFound
 from api.types.container import CreateBody, CreateOptions, CreateResponse, HostConfig
 from api.types.endpoint import EndpointSettings
+from base import cpus
 from base.ids import hex_id, short_id
 from worker.engine.containers.config import mounts
 from worker.engine.containers.config.binds import check_destination, check_over_proc
@@ -108,7 +108,7 @@ class Creator:
         for mount in mounts.typed(host):
             if mount.must_exist and await deps.docker_paths.of(mount.source) is None:
                 await check_exists(mount)
-        host, warnings = normalise(host, os.sched_getaffinity(0), memory_nodes(), deps.defaults)
+        host, warnings = normalise(host, cpus.for_containers(), memory_nodes(), deps.defaults)
         host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
         if deps.remap.home is not None and host.userns_mode != "host":
             _check_remapped(host)

@@ -54,14 +54,24 @@ class Supervisor:
         self._deps.owner.spawn(self._watch(container, process), name=f"watch {container.id[:12]}")
 
     async def _watch(self, container: Container, process: Process) -> None:
+        while await process.next_oom():
+            await self._oom_killed(container, process)
         ended = await process.wait()
         if container.process is process:
             await self.ended(container, ended)
+
+    async def _oom_killed(self, container: Container, process: Process) -> None:
+        """The kernel killed a process, and the container may still run."""
+        if container.process is process:
+            if not container.record.oom_killed:
+                await _step("record OOM kill", self._deps.store.save(container, oom_killed=True))
+            self._deps.events.publish("container", "oom", container.id, container.attributes())
 
     async def ended(self, container: Container, ended: Exit) -> None:
         """Carry out all consequences of the end of a run."""
         deps = self._deps
         again: RestartDecision | None = None
+        oom_reported = container.record.oom_killed
 
         def written(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
@@ -82,7 +92,7 @@ class Supervisor:
             removed_next = container.going or container.record.host_config.auto_remove
             await deps.store.change(container, written, fleeting=removed_next)
             container.process = None
-            if ended.oom:
+            if ended.oom and not oom_reported:
                 deps.events.publish("container", "oom", container.id, container.attributes())
             container.run_ended.set()
             await self.clean(container)

@@ -4,20 +4,19 @@ nothing."""
 from __future__ import annotations
 
 import contextlib
-import os
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from api.errors import Conflict
 from api.types.container import HostConfig, UpdateBody, WarningsResponse
+from base import cpus
 from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok
 from worker.engine.containers.config.restartpolicy import check_policy
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.oci import resources
 from worker.engine.containers.states import Status
-from worker.engine.runtime.cgroups import CGROUPS, find_groups
+from worker.engine.runtime.cgroups import find_groups
 from worker.engine.runtime.host import memory_nodes
 from worker.engine.runtime.spec import oci_resources, warnings
 
@@ -54,7 +53,7 @@ class Updater:
             check_policy(body.restart_policy)
         swap = body.memory_swap if body.memory else 0
         alone = msgspec.structs.replace(body, memory_swap=swap, cpu_shares=0, blkio_weight=0)
-        resources_ok(alone, os.sched_getaffinity(0), [], memory_nodes())
+        resources_ok(alone, cpus.for_containers(), [], memory_nodes())
         container = self._deps.store.get(ref)
         found: list[str] = []
         async with container.lock:
@@ -69,7 +68,7 @@ class Updater:
             # A reservation above the limit can't be asked for in one request, but the kernel takes it.
             together = body.memory and body.memory_reservation
             checked = after if together else msgspec.structs.replace(after, memory_reservation=0)
-            resources_ok(checked, os.sched_getaffinity(0), [], memory_nodes())
+            resources_ok(checked, cpus.for_containers(), [], memory_nodes())
             if body.kernel_memory:
                 found.append(NO_KERNEL_MEMORY)
             # Only the changed limits cause warnings: users heard of the others when they were set.
@@ -77,7 +76,9 @@ class Updater:
             try:
                 if container.running and _limits(after) != _limits(before):
                     await self._deps.runtime.update(container.id, oci_resources(resources(after), self._deps.host))
-                    await self._deps.disk.run(_lift_limits, container.record.pid, before, after)
+                    await self._deps.disk.run(
+                        _lift_limits, self._deps.runtime.cgroup(container.record.pid), before, after
+                    )
                 await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
                 self._deps.events.publish("container", "update", container.id, container.attributes())
@@ -106,10 +107,12 @@ def merge(host: HostConfig, body: UpdateBody) -> HostConfig:
     return msgspec.structs.replace(host, **changes)
 
 
-def _lift_limits(pid: int, before: HostConfig, after: HostConfig) -> None:
+def _lift_limits(cgroup: str, before: HostConfig, after: HostConfig) -> None:
     """Remove limits directly: crun can't. Blocking."""
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the container has ended
-        groups = find_groups(Path(f"/proc/{pid}/cgroup").read_text(), CGROUPS)
+    if not cgroup:
+        return
+    groups = find_groups(cgroup)
+    with contextlib.suppress(FileNotFoundError):  # the container has ended
         if (before.pids_limit or 0) > 0 >= (after.pids_limit or 0):
             (groups.directory("pids") / "pids.max").write_text("max")
         if before.cpu_quota > 0 > after.cpu_quota:

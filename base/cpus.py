@@ -1,0 +1,13 @@
+"""The CPUs that containers may use. Standard library only."""
+
+from __future__ import annotations
+
+import os
+
+
+def for_containers() -> set[int]:
+    """The affinity of process 1. It leaves out isolated CPUs, and ignores `CPUAffinity=` in the daemon's own unit."""
+    try:
+        return os.sched_getaffinity(1)
+    except OSError:
+        return os.sched_getaffinity(0)
