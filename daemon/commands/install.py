@@ -97,11 +97,16 @@ def uninstall(words: Sequence[str]) -> str:
 
 
 def unit_text(unit: str, program: Path) -> str:
-    """A unit for a daemon installed elsewhere than by the Debian package. Pure but for the read."""
+    """A unit for a daemon installed elsewhere than by the Debian package. Reads files."""
     if any(character.isspace() or character in '%"\\' for character in str(program)):
         raise InvalidArgument(f"{program}: systemd can't be given this path: install shoald elsewhere")
     text = resources.files("daemon.commands").joinpath("units", unit).read_text()
-    return text.replace(str(PACKAGED), str(program))
+    text = text.replace(str(PACKAGED), str(program))
+    bootstrap = program.parent.parent.with_name("script") / "bootstrap" if program.match(".venv/bin/*") else None
+    if bootstrap is not None and bootstrap.exists():
+        repair = f"# Rebuilds the virtual environment if its Python is gone.\nExecStartPre={bootstrap} --repair\n"
+        text = text.replace("ExecStart=", f"{repair}ExecStart=", 1)
+    return text
 
 
 def writable_ancestor(program: Path) -> Path | None:

@@ -85,6 +85,25 @@ def test_wrong_settings_are_told_to_clients_at_once_and_a_repair_helps(machine: 
     machine.run(SHOALD, "uninstall")
 
 
+def test_a_slice_as_the_cgroup_parent(machine: Machine) -> None:
+    """tests/hosts has more, with cgroup v2."""
+    machine.write("/run/systemd/system/app.slice", "[Slice]\nTasksMax=77\n")
+    machine.run(SHOALD, "install", "--docker-socket")
+    run = ("docker", "run", "-d", "--name=sliced", "--cgroup-parent=app-small.slice", "--stop-timeout=0")
+    scope = f"docker-{machine.run(*run, 'busybox', 'sleep', '1000').strip()}.scope"
+    machine.run("docker", "restart", "sliced")
+    pid = machine.run("docker", "inspect", "-f", "{{.State.Pid}}", "sliced").strip()
+    assert f":/app.slice/app-small.slice/{scope}/container\n" in machine.run("cat", f"/proc/{pid}/cgroup")
+    assert machine.run("systemctl", "is-active", scope) == "active\n"
+    assert machine.run("find", "/sys/fs/cgroup", "-path", "*/app.slice/pids.max", "-exec", "cat", "{}", "+") == "77\n"
+    assert (
+        "not a valid systemd slice"
+        in machine.ask("docker", "run", "--rm", "--cgroup-parent=a--b.slice", "busybox").stderr
+    )
+    machine.run("docker", "rm", "-f", "sliced")
+    machine.run(SHOALD, "uninstall")
+
+
 @pytest.mark.thorough
 def test_settings_that_change_while_a_container_runs(machine: Machine) -> None:
     crun = machine.run("sh", "-c", "command -v crun").strip()
@@ -257,6 +276,7 @@ def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_
     machine.run(*apt, "update", "--error-on=any")
     assert "file:/srv/shoal/./shoal_" in machine.run(*apt, "download", "--print-uris", "shoal")
     (package,) = map(str, (ROOT / "dist").glob("shoal_*.deb"))
+    machine.run("rm", "-f", "/usr/sbin/policy-rc.d")  # container images forbid packages to start services
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)
     assert machine.run("shoald", "--version").startswith(banner().removesuffix("-dirty"))
     assert commit() in machine.run("dpkg-query", "-W", "-f", "${Version}", "shoal")

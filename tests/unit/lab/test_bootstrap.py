@@ -59,13 +59,14 @@ def test_what_is_missing_is_named(tmp_path: Path, there: dict[str, str], words: 
 
 FAKE_PYTHON = """#!/bin/sh
 case "$*" in
-    *--require-hashes*) echo install >>installs; [ "$(wc -l <installs)" != 1 ] || cat gate ;;
+    *find_spec*) [ ! -e broken ] ;;
+    *--require-hashes*) rm -f broken; echo install >>installs; [ "$(wc -l <installs)" != 1 ] || cat gate ;;
 esac
 """
 
 
-def test_a_second_bootstrap_waits_and_finds_the_work_done(tmp_path: Path) -> None:
-    """The first one is held inside pip by a pipe, until the second one has reported that it waits."""
+def fake_clone(tmp_path: Path) -> dict[str, str]:
+    """Returns the environment for its bootstrap."""
     for name in ("script", "bin", ".venv/bin"):
         (tmp_path / name).mkdir(parents=True)
     shutil.copy(ROOT / "script/bootstrap", tmp_path / "script")
@@ -77,8 +78,24 @@ def test_a_second_bootstrap_waits_and_finds_the_work_done(tmp_path: Path) -> Non
     }.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
+    return {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}", "PYTHON": sys.executable}
+
+
+@pytest.mark.parametrize("flags", [[], ["--repair"]])
+def test_an_environment_that_lost_its_packages_is_rebuilt(tmp_path: Path, flags: list[str]) -> None:
+    run = partial(subprocess.run, [tmp_path / "script/bootstrap", *flags], env=fake_clone(tmp_path), check=True)
+    (tmp_path / "gate").touch()
+    for _ in range(2):
+        (tmp_path / "broken").touch()
+        run()
+        run()
+    assert (tmp_path / "installs").read_text() == "install\n" * 2
+
+
+def test_a_second_bootstrap_waits_and_finds_the_work_done(tmp_path: Path) -> None:
+    """The first one is held inside pip by a pipe, until the second one has reported that it waits."""
+    environment = fake_clone(tmp_path)
     os.mkfifo(tmp_path / "gate")
-    environment = {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}", "PYTHON": sys.executable}
     start = partial(subprocess.Popen, [tmp_path / "script/bootstrap"], env=environment, stderr=subprocess.PIPE)
     with start() as first:
         gate = (tmp_path / "gate").open("w")  # returns when the first one is installing
