@@ -22,6 +22,7 @@ from api.server.routers import (
     node,
     overview,
     paths,
+    plan,
     plugin,
     recovery,
     registry,
@@ -93,6 +94,7 @@ class Daemon:
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
         self._self_test = SelfTest(self._engine)
+        networks = Networks(self._engine.networks, self._swarm, self._engine.events)
         routes = [
             *unsupported.routes(),
             *system.routes(self._system),
@@ -103,7 +105,7 @@ class Daemon:
             *build.routes(self._engine.builder, self._engine.buildkit, self._engine.images),
             *buildkit.routes(self._engine.buildkit),
             *disk.routes(self._engine.usage),
-            *network.routes(Networks(self._engine.networks, self._swarm, self._engine.events), self._engine.containers),
+            *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
@@ -112,6 +114,7 @@ class Daemon:
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
             *overview.routes(self._swarm),
+            *plan.routes(self._swarm, networks),
             *node.routes(self._swarm),
             *service.routes(self._swarm),
             *secret.routes(self._swarm),

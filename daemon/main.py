@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import io
 import logging
 import os
 import signal
@@ -129,6 +130,8 @@ def _print(text: str) -> None:
 
 def _operate(words: Sequence[str]) -> int:
     """An operator's command; no daemon."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
+        sys.stdout.reconfigure(errors="backslashreplace")
     try:
         _print(COMMANDS[words[0]].run(words[1:]))
     except ShoalError as error:

@@ -41,17 +41,30 @@ class Networks:
         """Raises Forbidden for an overlay on a node that is no manager, NotSupported for an encrypted overlay on an
         unfit kernel."""
         if body.driver == OVERLAY or body.scope == "swarm":
-            control = self._manager(body)
-            # Overlays known here are left out: the swarm may just have removed them.
-            own = [one.name for one in self._local.list({}) if one.scope != SWARM]
-            if body.check_duplicate and body.name in own:
-                raise Conflict(f"network with name {body.name} already exists")
-            if is_requested(body.options or {}):
-                await self._local.check_encryption()
-            return NetworkCreated(id=await control.create_network(network_spec(body)))
+            return NetworkCreated(id=await self._create_in_swarm(body, self._manager(body)))
+        await self._check_no_namesake(body)
+        return await self._local.create(body)
+
+    async def try_create(self, body: NetworkCreate, sandbox: ControlBackend) -> None:
+        """Raises what `create` would. Only the sandbox is changed."""
+        if body.driver == OVERLAY or body.scope == "swarm":
+            await self._create_in_swarm(body, sandbox)
+        else:
+            await self._check_no_namesake(body)
+            self._local.precheck(body)
+
+    async def _create_in_swarm(self, body: NetworkCreate, control: ControlBackend) -> str:
+        # Overlays known here are left out: the swarm may just have removed them.
+        own = [one.name for one in self._local.list({}) if one.scope != SWARM]
+        if body.check_duplicate and body.name in own:
+            raise Conflict(f"network with name {body.name} already exists")
+        if is_requested(body.options or {}):
+            await self._local.check_encryption()
+        return await control.create_network(network_spec(body))
+
+    async def _check_no_namesake(self, body: NetworkCreate) -> None:
         if any(network.spec.name == body.name for network in await self._swarm_networks() or ()):
             raise Conflict(f"network with name {body.name} already exists")
-        return await self._local.create(body)
 
     async def _swarm_networks(self) -> Sequence[SwarmNetwork] | None:
         """None on a node that is no manager, and without a leader."""

@@ -15,6 +15,7 @@ import msgspec
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
+from manager.labels import revisions
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -50,9 +51,8 @@ def _step(batch: Batch) -> str:
             for service in batch.view.all(Service):
                 spec = moved(service, kind, older, dependency)
                 if spec is not service.spec:
-                    batch.put(
-                        msgspec.structs.replace(service, spec=spec, previous_spec=service.spec, update_status=None)
-                    )
+                    updated = revisions.updated(batch.view, service, spec, batch.now)
+                    batch.put(msgspec.structs.replace(updated, job=service.job))  # a job does not run again for it
                     return f"service={service.id} {kind}={dependency.spec.name}"
             batch.put(msgspec.structs.replace(dependency, followed=True))
             return f"{kind}={dependency.spec.name} done"

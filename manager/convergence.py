@@ -18,6 +18,7 @@ from manager import operations as ops
 from manager.allocator.networks import has_virtual_ips, of_nodes, wanted_networks
 from manager.allocator.ports import is_allocated
 from manager.controlapi.lookup import find_service
+from manager.cron.runs import has_runs
 from manager.orchestrator.slots import is_dirty
 from manager.store.store import Store
 from manager.store.view import View
@@ -31,6 +32,8 @@ def service_settled(view: View, service: Service) -> bool:
     wanted = wanted_networks(service, _ingress(view), of_nodes(view.all(SwarmNetwork)))
     if not is_allocated(service) or not has_virtual_ips(service, wanted):
         return False
+    if service.job is not None or has_runs(service):  # their tasks keep their spec
+        return True
     return service.update_status is not None or not any(
         is_dirty(task, service) for task in view.tasks_of_service(service.id) if task.desired_state <= TaskState.RUNNING
     )

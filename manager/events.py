@@ -95,13 +95,18 @@ def missed(known: Mapping[tuple[str, str], Any], now: Mapping[tuple[str, str], A
 
 
 def is_news(change: Change) -> bool:
-    """Whether a change emits an event. An exception: a service without ports and addresses gets its empty endpoint."""
+    """Whether a change emits an event. The exceptions: a service without ports and addresses gets its empty endpoint,
+    or a loop records the state of a service's labels."""
     old, new = change.old, change.new
-    if not isinstance(old, Service) or not isinstance(new, Service) or old.endpoint is not None or new.endpoint is None:
+    if not isinstance(old, Service) or not isinstance(new, Service):
         return True
-    if new.endpoint.ports or new.endpoint.virtual_ips:
-        return True
-    return new != msgspec.structs.replace(old, meta=new.meta, endpoint=new.endpoint)
+    quiet = msgspec.structs.replace(old, meta=new.meta)
+    if old.endpoint is None and new.endpoint is not None and not (new.endpoint.ports or new.endpoint.virtual_ips):
+        return new != msgspec.structs.replace(quiet, endpoint=new.endpoint)
+    recorded = msgspec.structs.replace(
+        quiet, slots=new.slots, canary=new.canary, schedule=new.schedule, spec_unchanged_since=new.spec_unchanged_since
+    )
+    return new == quiet or new != recorded
 
 
 def action_of(change: Change) -> str:

@@ -35,6 +35,12 @@ class UpdateService(Operation, frozen=True, kw_only=True):
     """The previous spec again, whatever `spec` says. For leaders of level 1 (api.types.levels)."""
 
 
+class PromoteService(Operation, frozen=True, kw_only=True):
+    """Let a canary's spec go to all tasks. For leaders of level 3."""
+
+    ref: str
+
+
 class RemoveService(Operation, frozen=True, kw_only=True):
     ref: str
 
@@ -151,6 +157,7 @@ Usages = dict[str, NodeUsage]
 _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "CreateService": (CreateService, str),
     "UpdateService": (UpdateService, None),
+    "PromoteService": (PromoteService, None),
     "RemoveService": (RemoveService, None),
     "CreateNetwork": (CreateNetwork, str),
     "RemoveNetwork": (RemoveNetwork, None),

@@ -15,6 +15,7 @@ from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
 from api.types.secret import Config, DependencySpec, Kind, Secret
+from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
 
@@ -92,6 +93,26 @@ class ControlBackend(Protocol):
     async def update_service(
         self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False
     ) -> None: ...
+
+    async def promote_service(self, ref: str) -> None:
+        """Raises Conflict unless a canary waits."""
+        ...
+
+    def warnings(self, spec: ServiceSpec) -> list[str]:
+        """About labels of an accepted spec."""
+        ...
+
+    async def service_reports(self, ref: str = "") -> list[ServiceReport]:
+        """Of one service, or of all."""
+        ...
+
+    async def sandbox(self) -> ControlBackend:
+        """The same API on a copy of the present state. Its changes affect nothing else."""
+        ...
+
+    def effect(self, before: Service, after: Service) -> str:
+        """What an update does to the service's tasks; empty if nothing."""
+        ...
 
     async def remove_service(self, ref: str) -> None: ...
 

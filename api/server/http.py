@@ -72,6 +72,11 @@ async def read_json(request: web.Request, kind: type[T], *, optional: bool = Fal
         if optional:
             return kind()
         raise InvalidArgument("request body is missing: invalid JSON: EOF")
+    return decode_json(request, data, kind)
+
+
+def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
+    """A body, or a part of one, at the request's API version. Raises as `read_json`."""
     unknown: list[lenient.UnknownKey] = []
     try:
         value = lenient.decode(data, kind, unknown, request[VERSION])

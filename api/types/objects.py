@@ -205,6 +205,60 @@ class ScalingStep(Record, frozen=True, kw_only=True):
     reason: str
 
 
+class CanaryStatus(Record, frozen=True, kw_only=True):
+    """The state of `shoal.canary` (`manager.labels.canary`)."""
+
+    promoted_spec: ServiceSpec | None = None
+    """The last promoted spec, while the current one waits for its promotion. None: the current one is promoted."""
+    promoted_version: int = 0
+    """The `spec_version` of tasks of the promoted spec."""
+    count: int = 0
+    """The number of slots that may have an unpromoted spec."""
+    after_version: int = 0
+    """Tasks of this canary have a higher `spec_version`."""
+    first_token: str | None = None
+    """The value of `shoal.promote` that came with the unpromoted spec."""
+    tokens: list[str] = []
+    """The recent values of `shoal.promote`, oldest first."""
+
+
+class SlotStatus(Record, frozen=True, kw_only=True):
+    """What a slot remembers beyond its tasks (`manager.labels.homes`)."""
+
+    created_at: int = 0
+    removed_at: int = 0
+    """When the slot was scaled away; 0 while it exists."""
+    home: str = ""
+    """The node on which a task of the slot started last."""
+    home_since: int = 0
+    """The creation time of the first task that started there."""
+
+
+class ScheduledRun(Record, frozen=True, kw_only=True):
+    scheduled_at: int = 0
+    """0: a user started the run."""
+    started_at: int = 0
+    finished_at: int = 0
+    """0 while the run goes on."""
+    tasks: int = 0
+    """The size of the run, for a replicated service that is no job."""
+
+
+class ScheduleStatus(Record, frozen=True, kw_only=True):
+    """The state of `shoal.schedule` (`manager.cron.runs`)."""
+
+    handled_until: int = 0
+    """Each scheduled time up to this one has started a run, or was queued or skipped."""
+    queued: int = 0
+    """The scheduled time that waits for the end of the current run; 0: none."""
+    skipped_at: int = 0
+    """The last scheduled time that was skipped."""
+    declared_replicas: int = 0
+    """The replica count to which `docker stack deploy` resets the service."""
+    run: ScheduledRun | None = None
+    """The current or last run."""
+
+
 class Service(Record, frozen=True, kw_only=True):
     id: str
     meta: Meta = Meta()
@@ -219,6 +273,15 @@ class Service(Record, frozen=True, kw_only=True):
     job: JobStatus | None = None
     last_scaling: ScalingStep | None = None
     """Only for services with the label `shoal.scale`, which older managers don't know."""
+    canary: CanaryStatus | None = None
+    """None without the label `shoal.canary`. A leader of 0.1.0 drops this field and those below when it writes the
+    service; the next leader then infers them again (`manager.labels.revisions.migrated`)."""
+    schedule: ScheduleStatus | None = None
+    slots: dict[int, SlotStatus] = {}
+    """By slot number, for services with local volumes."""
+    spec_unchanged_since: int = 0
+    """A version of the service with the current spec. An update may name any version from this one on, so that writes
+    of the fields above do not make it fail as out of sequence. 0: it must name the current version."""
 
 
 class TaskStatus(Record, frozen=True, kw_only=True):
@@ -234,6 +297,24 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     ran_at: int = 0
     """The time of the first status RUNNING, by the node's clock; 0: none. Nodes of earlier releases don't send
     the time. A manager then notes the time itself, and misses a run whose status RUNNING never arrived."""
+
+
+class EvictionCause(enum.StrEnum):
+    NODE_DOWN = "node-down"
+    DRAIN = "drain"
+    CONSTRAINT = "constraint"
+    REBALANCE = "rebalance"
+
+
+class Eviction(Record, frozen=True, kw_only=True):
+    """A running task has to leave its node, but has not been told to stop (`manager.orchestrator.eviction`)."""
+
+    cause: EvictionCause
+    since: int
+    deadline: int = 0
+    """When the task is stopped in any case; 0: never."""
+    reason: str = ""
+    """What the task waits for."""
 
 
 class Task(Record, frozen=True, kw_only=True):
@@ -271,6 +352,19 @@ class Task(Record, frozen=True, kw_only=True):
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""
+    eviction: Eviction | None = None
+    reconnected_at: int = 0
+    """When the task's node last came back after it was down; 0: never."""
+
+    @property
+    def unreachable(self) -> bool:
+        """Whether the task's node went down while it ran, so that its status may be out of date."""
+        return self.eviction is not None and self.eviction.cause is EvictionCause.NODE_DOWN
+
+    @property
+    def wanted(self) -> bool:
+        """Whether users can count on the task. One that is only kept in case its node returns does not count."""
+        return self.desired_state <= TaskState.RUNNING and not self.unreachable
 
     @property
     def name(self) -> str:
@@ -292,7 +386,10 @@ class Task(Record, frozen=True, kw_only=True):
 
     @property
     def desired_label(self) -> str:
-        """The desired state in the word of the API. For its node, a job's task shall run, like any other."""
+        """The desired state in the word of the API. For its node, a job's task shall run, like any other. A task
+        on a down node shows as `shutdown`, as in Docker: proxies route to all tasks that shall run."""
+        if self.unreachable:
+            return max(self.desired_state, TaskState.SHUTDOWN).label
         done = self.job_iteration is not None and self.desired_state is TaskState.RUNNING
         return TaskState.COMPLETE.label if done else self.desired_state.label
 

@@ -24,6 +24,8 @@ class Command(msgspec.Struct, frozen=True):
 COMMANDS = {
     "debug": Command("ask the daemon: network-check, network-rekey, rebalance", "debug:main"),
     "plan": Command("what `docker stack deploy` would change", "plan:main"),
+    "status": Command("rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),
+    "promote": Command("update all tasks of a service to the spec of its canary", "status:promote"),
     "ca": Command("the swarm's root certificate: status, rotate", "rootca:main"),
     "backup": Command("write this manager's swarm to a sealed file", "backup:run_backup"),
     "restore": Command("bring a swarm back from such a file", "backup:run_restore"),

@@ -31,7 +31,10 @@ class Change(NamedTuple):
     kind: str
     """`services`, ..."""
     ref: str
+    """For `create`: the ID that the client was given."""
     body: dict[str, Any]
+    version: str = ""
+    """The prefix of the request's path, such as `/v1.44`."""
 
 
 class DryRun:
@@ -116,8 +119,9 @@ class DryRun:
             return
         verb = "remove" if handler.command == "DELETE" else "create" if match[3] == "create" else "update"
         with self._lock:
-            self.changes.append(Change(verb, match[2], match[3] or "", json.loads(text) if text else {}))
-            number = len(self.changes)
+            number = len(self.changes) + 1
+            ref = f"new{number}" if verb == "create" else match[3] or ""
+            self.changes.append(Change(verb, match[2], ref, json.loads(text) if text else {}, match[1] or ""))
         if verb == "create":
             _reply(handler, HTTPStatus.CREATED, {"ID": f"new{number}", "Id": f"new{number}", "Warning": ""})
         else:

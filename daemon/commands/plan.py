@@ -1,40 +1,41 @@
 """`shoald plan -c compose.yaml STACK`: the changes of a `docker stack deploy`, before it runs.
 
 The docker CLI itself runs, against a socket that makes no change (`dryrun.py`), so the report is the CLI's own plan.
-Services are compared as the managers compare them.
+The manager then makes the recorded requests on a copy of its state, and so refuses what the deployment would refuse.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
+import sys
 import tempfile
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import msgspec
 
-from api.errors import InvalidArgument, Unavailable
-from api.types import lenient
-from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
+from api.errors import InvalidArgument
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
+from api.types.swarm import ServiceSpec
+from daemon.commands.apiclient import request, socket_of
 from daemon.commands.dryrun import Change, DryRun
-from daemon.commands.unixhttp import UnixConnection
-from daemon.hosts import DEFAULT_HOST, split_host
+from daemon.hosts import DEFAULT_HOST
 from daemon.stackcli import stack
-from manager.autoscaler.decide import counted
-from manager.controlapi.validate import service_spec
 
 SHOWN_MAX = 100
 """Characters of a value; longer values are cut."""
+_DONE = {"create": "made", "update": "updated", "remove": "removed"}
+_IMMUTABLE = "only updates to Labels are allowed"
 
 
 def main(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises the docker CLI's complaints about the file, NotFound without a docker
-    CLI."""
+    CLI, and InvalidArgument after printing a plan with a refusal."""
     parser = argparse.ArgumentParser(
         prog="shoald plan", description="What `docker stack deploy` would change. Nothing is changed."
     )
@@ -43,13 +44,18 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
     parser.add_argument("stack")
     given = parser.parse_args(list(words))
-    kind, path, _ = split_host(given.host)
-    if kind != "unix":
-        raise InvalidArgument(f"{given.host}: only a unix socket can be asked")
+    target = socket_of(given.host)
     files = [word for file in given.compose_file for word in ("-c", file)]
-    target = Path(path)
     changes = dry_run(target, [*files, *["--prune"] * given.prune, given.stack])
-    return "\n".join(describe(target, changes)) or "nothing would change"
+    results = evaluate(target, changes)
+    text = "\n".join(lines(changes, results)) or "nothing would change"
+    refusal = next((result for result in results if result.error), None)
+    if refusal is None:
+        return text
+    with contextlib.suppress(BrokenPipeError):
+        sys.stdout.write(f"{text}\n")
+        sys.stdout.flush()
+    raise InvalidArgument(f"docker stack deploy would fail at {refusal.name}: {refusal.error}")
 
 
 def dry_run(
@@ -72,28 +78,42 @@ def dry_run(
 
 
 def describe(target: Path, changes: Sequence[Change]) -> Iterator[str]:
-    """A line for each object to be made or removed, and for each service its changes."""
-    networks = {each["Name"]: str(each["Id"]) for each in _request(target, "/networks")}
-    for change in changes:
-        noun = change.kind.removesuffix("s")
-        if change.verb == "remove":
-            yield f"{noun} {change.ref} would be removed"
-        elif change.verb == "create":
-            yield f"{noun} {change.body.get('Name', '')} would be made"
-        elif change.kind == "services":
-            now = _request(target, f"/services/{quote(change.ref)}")["Spec"]
-            present = _spec(now, {})
-            yield from compared(present, _spec(change.body, networks, present))
+    """A line for each object to be made, removed or refused, and for each service its changes."""
+    return lines(changes, evaluate(target, changes))
 
 
-def compared(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
-    """The effect of a service's update. Pure."""
+def evaluate(target: Path, changes: Sequence[Change]) -> list[PlannedResult]:
+    """What the manager would do with each change."""
+    planned = [PlannedChange(verb=each.verb, kind=each.kind, ref=each.ref, body=each.body) for each in changes]
+    version = changes[0].version if changes else ""
+    content = request(target, "POST", f"{version}/swarm/plan", PlanRequest(changes=planned))
+    return msgspec.json.decode(content, type=list[PlannedResult])
+
+
+def lines(changes: Sequence[Change], results: Sequence[PlannedResult]) -> Iterator[str]:
+    """Pure."""
+    for change, result in zip(changes, results, strict=True):
+        what = f"{change.kind.removesuffix('s')} {result.name}"
+        if result.error:
+            hint = ". Its data cannot change: give the new version another name" * (result.error == _IMMUTABLE)
+            yield f"{what} cannot be {_DONE[change.verb]}: {result.error}{hint}"
+        elif change.verb != "update":
+            yield f"{what} would be {_DONE[change.verb]}"
+        elif result.before is not None and result.after is not None:
+            yield from compared(result.before, result.after, result.effect)
+        elif result.labels_change:
+            yield f"{what} would get other labels"
+        yield from (f"warning: {what}: {warning}" for warning in result.warnings)
+
+
+def compared(before: ServiceSpec, after: ServiceSpec, effect: str) -> Iterator[str]:
+    """The changes of a service's update, and their effect on its tasks. Pure."""
     old, new = flat(before), flat(after)
     changed = [name for name in sorted(old.keys() | new.keys()) if old.get(name) != new.get(name)]
-    if not changed:
-        return
-    tasks = "its tasks would be replaced" if before.task_template != after.task_template else "its tasks stay"
-    yield f"service {after.name} would change; {tasks}"
+    if changed:
+        yield f"service {after.name} would change; {effect or 'its tasks stay'}"
+    elif effect:
+        yield f"service {after.name} would not change, but {effect}"
     for name in changed:
         yield f"    {name}: {_shown(old.get(name))} -> {_shown(new.get(name))}"
 
@@ -106,7 +126,7 @@ def flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
         name = f"{path}.{field.encode_name}".strip(".")
         if isinstance(value, msgspec.Struct):
             found |= flat(value, name)
-        elif value and value != field.default:
+        elif (value or (value == 0 and field.name == "replicas")) and value != field.default:
             found[name] = msgspec.to_builtins(value)
     return found
 
@@ -114,28 +134,3 @@ def flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
 def _shown(value: Any) -> str:
     text = "nothing" if value is None else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "…"
-
-
-def _spec(body: Mapping[str, Any], networks: Mapping[str, str], before: ServiceSpec | None = None) -> ServiceSpec:
-    """In the managers' form, with its networks by id. `before`: the service's present spec."""
-    spec = service_spec(counted(lenient.decode(json.dumps(body).encode(), ServiceSpec), before))
-    template = spec.task_template
-    attachments: list[NetworkAttachmentConfig] = [
-        msgspec.structs.replace(each, target=networks.get(each.target, each.target)) for each in template.networks
-    ]
-    return msgspec.structs.replace(spec, task_template=msgspec.structs.replace(template, networks=attachments))
-
-
-def _request(target: Path, path: str) -> Any:
-    connection = UnixConnection(str(target))
-    try:
-        connection.request("GET", f"/v1.44{path}")
-        response = connection.getresponse()
-        value = json.loads(response.read())
-    except OSError as error:
-        raise Unavailable(f"no daemon answers at {target}: {error}") from None
-    finally:
-        connection.close()
-    if response.status != 200:
-        raise InvalidArgument(str(value.get("message", "")))
-    return value

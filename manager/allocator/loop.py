@@ -187,6 +187,10 @@ class Allocator:
         return msgspec.structs.replace(service, endpoint=with_vips)
 
     def _task(self, batch: Batch, task: Task, service: Service, ingress_id: str, addresses: Addresses) -> None:
+        promoted = service.canary.promoted_spec if service.canary is not None else None
+        if promoted is not None and task.spec.networks == promoted.task_template.networks:  # not a canary task
+            spec = msgspec.structs.replace(service.spec, task_template=promoted.task_template)
+            service = msgspec.structs.replace(service, spec=spec)
         if task.desired_state > TaskState.RUNNING:
             attachments: list[NetworkAttachment] | nets.Exhausted = []  # the task will never run
         else:

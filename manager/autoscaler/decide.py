@@ -193,7 +193,10 @@ def scaled(service: Service, count: int, why: str, now: int) -> Service:
     before = service.previous_spec
     if before is not None and of_labels(before.labels) is not None:
         before = _with_count(before, count)
+    canary = service.canary
+    if canary is not None and canary.promoted_spec is not None:
+        canary = msgspec.structs.replace(canary, promoted_spec=_with_count(canary.promoted_spec, count))
     step = ScalingStep(at=now, before=count_of(service), after=count, reason=why)
     return msgspec.structs.replace(
-        service, spec=_with_count(service.spec, count), previous_spec=before, last_scaling=step
+        service, spec=_with_count(service.spec, count), previous_spec=before, canary=canary, last_scaling=step
     )

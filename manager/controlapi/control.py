@@ -5,18 +5,19 @@ Satisfies `api.server.backends.ControlBackend` structurally.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Protocol
 
 import msgspec
 
-from api.errors import ShoalError
+from api.errors import NotSupported, ShoalError
 from api.types.levels import Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
 from api.types.secret import Config, DependencySpec, Kind, Secret
+from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
 from ca.rotation import signers, waiting_for
@@ -27,8 +28,10 @@ from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
-from manager.cron.schedule import next_run
-from manager.labels.validate import needed
+from manager.cron.runs import next_run
+from manager.labels import revisions
+from manager.labels.canary import PROMOTE
+from manager.labels.validate import needed, warnings
 from manager.store.store import Store
 from manager.store.view import View
 
@@ -45,6 +48,12 @@ class Leader(Protocol):
         ...
 
 
+class Sandbox(Leader, Protocol):
+    """Runs operations on a private copy of the store."""
+
+    store: Store
+
+
 class Logs(Protocol):
     """The tasks' logs, wherever the tasks run."""
 
@@ -57,6 +66,8 @@ class OverviewWatch(Protocol):
     def read(self) -> AsyncGenerator[bytes, None]: ...
 
     async def judge(self) -> list[Problem]: ...
+
+    def reports(self, services: Sequence[Service]) -> list[ServiceReport]: ...
 
     def with_reasons(self, tasks: Sequence[Task]) -> list[Task]: ...
 
@@ -71,8 +82,16 @@ class Control:
     """Lives as long as its manager."""
 
     def __init__(
-        self, store: Store, leader: Leader, node_id: str, logs: Logs, overview_watch: OverviewWatch, tunnels: Tunnels
+        self,
+        store: Store,
+        leader: Leader,
+        node_id: str,
+        logs: Logs,
+        overview_watch: OverviewWatch,
+        tunnels: Tunnels,
+        new_sandbox: Callable[[Store, str], Sandbox],
     ) -> None:
+        self._new_sandbox = new_sandbox
         self._store = store
         self._leader = leader
         self._node_id = node_id
@@ -187,6 +206,40 @@ class Control:
         await self._leader.execute(
             ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back)
         )
+
+    async def promote_service(self, ref: str) -> None:
+        """Let the spec of a waiting canary go to all tasks. Raises Conflict if none waits."""
+        try:
+            self._check_level(Need(3, "promotion"))
+        except NotSupported:  # an older leader only knows the label
+            view = await self._view()
+            service = find_service(view, ref)
+            revisions.promoted(view, service)
+            labels = service.spec.labels | {PROMOTE: f"version-{service.meta.version}"}
+            await self.update_service(ref, msgspec.structs.replace(service.spec, labels=labels), service.meta.version)
+        else:
+            await self._leader.execute(ops.PromoteService(ref=ref))
+
+    def warnings(self, spec: ServiceSpec) -> list[str]:
+        """About labels of an accepted spec."""
+        return warnings(spec)
+
+    async def service_reports(self, ref: str = "") -> list[ServiceReport]:
+        """Of one service, or of all by name."""
+        view = await self._view()
+        services = [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda each: each.spec.name)
+        return self._overview_watch.reports(services)
+
+    async def sandbox(self) -> Control:
+        """The same API on a copy of the present state. Its changes affect nothing else."""
+        await self._leader.read_barrier()
+        copy = self._new_sandbox(self._store, self._node_id)
+        parts = self._logs, self._overview_watch, self._tunnels, self._new_sandbox
+        return Control(copy.store, copy, self._node_id, *parts)
+
+    def effect(self, before: Service, after: Service) -> str:
+        """As `manager.labels.revisions.effect`."""
+        return revisions.effect(self._store.view(), before, after)
 
     def _check_level(self, needed: Need) -> None:
         """Raises NotSupported for a need above the level of any manager. Checked before the call to the leader, whose

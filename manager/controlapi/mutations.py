@@ -12,7 +12,7 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.types.levels import Need
-from api.types.objects import Cluster, JoinTokens, Node, NodeState, Service, SwarmNetwork, UpdateStatus
+from api.types.objects import Cluster, JoinTokens, Node, NodeState, Service, SwarmNetwork
 from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
 from ca.autolock import new_unlock_key
@@ -25,9 +25,7 @@ from manager.controlapi.featurelevel import check_joiner, check_level
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
-from manager.cron.jobiteration import next_iteration
-from manager.labels.canary import is_promotion
-from manager.spec.updatestatus import ROLLING_BACK, under_way
+from manager.labels import revisions
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
@@ -62,6 +60,7 @@ class Mutations:
         return {
             ops.CreateService: self.create_service,
             ops.UpdateService: self.update_service,
+            ops.PromoteService: self.promote_service,
             ops.RemoveService: self.remove_service,
             ops.CreateNetwork: self.create_network,
             ops.RemoveNetwork: self.remove_network,
@@ -85,9 +84,8 @@ class Mutations:
             networks.check_ingress(batch.view, found)
             secrets.check_references(batch.view, found)
             ports.check_free(batch.view.all(Service), found, "")
-            job = next_iteration(batch.view, found, None, batch.now)
-            service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth, job=job)
-            batch.put(service)
+            service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
+            batch.put(revisions.created(batch.view, service, batch.now))
             return service.id
 
         return await self._update(change)
@@ -96,14 +94,14 @@ class Mutations:
         def change(batch: Batch) -> None:
             service = find_service(batch.view, operation.ref)
             if operation.roll_back:
-                _check_version(service.meta.version, operation.version)
-                before = _rolled_back(batch.view, service, batch.now)
+                _check_service_version(service, operation.version)
+                before = revisions.rolled_back(batch.view, service, batch.now)
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
                 batch.put(before)
                 return
             spec = _service_spec(counted(operation.spec, service.spec), operation.spec.name or service.spec.name)
-            _check_version(service.meta.version, operation.version)
+            _check_service_version(service, operation.version)
             if spec.name != service.spec.name:
                 raise NotSupported("renaming services is not supported")
             if spec.mode.name != service.spec.mode.name:
@@ -112,17 +110,14 @@ class Mutations:
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)
-            same = spec == service.spec and under_way(service)  # a stack deployed twice in a row, for example
-            batch.put(
-                msgspec.structs.replace(
-                    service,
-                    spec=spec,
-                    previous_spec=service.previous_spec if same or is_promotion(service.spec, spec) else service.spec,
-                    update_status=service.update_status if same else None,
-                    registry_auth=operation.auth or service.registry_auth,
-                    job=next_iteration(batch.view, spec, service, batch.now),
-                )
-            )
+            updated = revisions.updated(batch.view, service, spec, batch.now)
+            batch.put(msgspec.structs.replace(updated, registry_auth=operation.auth or service.registry_auth))
+
+        await self._update(change)
+
+    async def promote_service(self, operation: ops.PromoteService) -> None:
+        def change(batch: Batch) -> None:
+            batch.put(revisions.promoted(batch.view, find_service(batch.view, operation.ref)))
 
         await self._update(change)
 
@@ -256,21 +251,6 @@ def _given(role: str, given: str, present: str) -> str:
     return given
 
 
-def _rolled_back(view: View, service: Service, now: int) -> Service:
-    """The service with its previous spec. A job begins again with this spec, at once: there is nothing to roll."""
-    if service.previous_spec is None:
-        raise InvalidArgument(f"service {service.id} does not have a previous spec")
-    status = UpdateStatus(state=ROLLING_BACK, started_at=now, message="manually requested rollback")
-    job = next_iteration(view, service.previous_spec, service, now)
-    return msgspec.structs.replace(
-        service,
-        spec=service.previous_spec,
-        previous_spec=service.spec,
-        update_status=status if job is None else None,
-        job=job,
-    )
-
-
 def _cluster(view: View) -> Cluster:
     cluster = view.cluster()
     assert cluster is not None, "the first manager writes the cluster before it serves"
@@ -283,6 +263,11 @@ def _service_spec(given: ServiceSpec, name: str) -> ServiceSpec:
     if (size := len(encode(spec))) > SPEC_BYTES_MAX:
         raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX})")
     return spec
+
+
+def _check_service_version(service: Service, named: int) -> None:
+    if not 0 < service.spec_unchanged_since <= named < service.meta.version:
+        _check_version(service.meta.version, named)
 
 
 def _check_version(current: int, named: int) -> None:

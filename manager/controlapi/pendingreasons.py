@@ -67,7 +67,7 @@ def _failed_predecessor(slot: list[Task], task: Task) -> Task | None:
 
 def _of(slot: list[Task]) -> Waiting | None:
     """`slot`: the slot's tasks, the newest last."""
-    wanted = [task for task in slot if task.desired_state <= TaskState.RUNNING]
+    wanted = [task for task in slot if task.wanted]
     if not wanted:
         return _given_up(slot[-1])
     if any(task.status.state is TaskState.RUNNING for task in wanted):

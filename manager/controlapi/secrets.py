@@ -22,6 +22,7 @@ from api.wire import templates
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
+from manager.labels.canary import specs_in_use
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -82,7 +83,11 @@ class DependencyMutations:
     async def remove(self, operation: ops.RemoveDependency) -> None:
         def change(batch: Batch) -> None:
             dependency = find(batch.view, operation.kind, operation.ref)
-            users = [service.spec.name for service in batch.view.all(Service) if dependency.id in used_by(service.spec)]
+            users = [
+                service.spec.name
+                for service in batch.view.all(Service)
+                if any(dependency.id in used_by(spec) for spec in specs_in_use(service))
+            ]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(

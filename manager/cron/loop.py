@@ -7,18 +7,18 @@ import asyncio
 import logging
 from typing import Final
 
-import msgspec
-
 from api.types.objects import Service
 from base.clock import NS
+from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.cron.jobiteration import next_iteration
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 
 log = logging.getLogger(__name__)
 LOOK_EVERY_S: Final = 0.5
 """Not more often: tasks of a busy swarm change all the time."""
+SLEEP_MAX_S: Final = 30.0
+"""The clock may jump forward during a sleep."""
 
 
 class CronLoop:
@@ -33,22 +33,29 @@ class CronLoop:
             while True:
                 wake_at = await self._store.update(Component.ORCHESTRATOR, step)
                 sleep_s = None if wake_at is None else max(wake_at - self._store.clock.now_ns(), 0) / NS
-                await watch.next(sleep_s)
+                await watch.next(sleep_s and min(sleep_s, SLEEP_MAX_S))
                 await asyncio.sleep(LOOK_EVERY_S)
 
 
 def step(batch: Batch) -> int | None:
     """Begin all runs that are due. Returns the time of the next run, ns; None: there is none."""
     wake_at: int | None = None
-    for service in batch.view.all(Service):
-        table = cron.of_labels(service.spec.labels)
+    services = batch.view.all(Service)
+    program = cron.cronjob_service(services)
+    for stored in services:
+        table = cron.of_labels(stored.spec.labels)
         if table is None:
             continue
-        if cron.is_due(table, service, batch.view.tasks_of_service(service.id), batch.now):
+        if batch.full:
+            return batch.now
+        service = stored if stored.schedule else runs.migrated(stored, batch.view.tasks_of_service(stored.id))
+        delegated = program is not None and cron.SCHEDULE not in service.spec.labels
+        service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
+        if service.spec != stored.spec:
             log.info("a run begins by the clock service=%s", service.spec.name)
-            spec = cron.run(table, service.spec)
-            job = next_iteration(batch.view, spec, service, batch.now)
-            batch.put(msgspec.structs.replace(service, spec=spec, update_status=None, job=job))
+            batch.put(service)
+        elif service != stored:
+            batch.put_state(service)
         following = table.wake_at(batch.now)
         wake_at = following if wake_at is None else min(wake_at, following)
     return wake_at

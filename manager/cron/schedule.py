@@ -1,23 +1,19 @@
-"""Cron schedules of services: when each is due. Pure.
-
-A run begins with a change of the service's `ForceUpdate`, so `docker service update --force` begins a run at any time.
-The last change of a service counts as its last run: a cron schedule holds from the moment at which it was set.
-"""
+"""Cron schedules of services: their labels, and the times that they name. Pure."""
 
 from __future__ import annotations
 
 import zoneinfo
-from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime, timedelta, tzinfo
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime, tzinfo
 from typing import Final
 
 import msgspec
 from cronsim import CronSim, CronSimError
 
 from api.errors import InvalidArgument
-from api.types.objects import Service, Task, TaskState
-from api.types.swarm import ReplicatedService, ServiceSpec
-from base.clock import NS
+from api.types.objects import Service
+from api.types.swarm import ServiceSpec
+from base.clock import NS, parse_duration
 
 SCHEDULE: Final = "shoal.schedule"
 """Times as in a crontab: `0 3 * * *`, or `@daily`."""
@@ -27,7 +23,6 @@ OVERLAP: Final = "shoal.schedule.overlap"
 MISSED: Final = "shoal.schedule.missed"
 """What happens to a run that no leader could begin in time: `run` (default: once, late) or `skip`."""
 _CHOICES: Final = {OVERLAP: ("skip", "queue", "replace"), MISSED: ("run", "skip")}
-_LATE_NS: Final = 60 * NS
 _NAMED: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -40,8 +35,10 @@ _NAMED: Final = {
 CRONJOB: Final = "swarm.cronjob."
 """Labels of the program swarm-cronjob, which are understood as well."""
 _COURTESY_NS: Final = 10 * NS
-"""That program may run somewhere, and begins runs itself. So a run by its labels waits: a service that has changed
-meanwhile is not due any more."""
+"""That program may run somewhere, and begins runs itself. So a run by its labels waits, and does not start
+if the service was forced meanwhile."""
+_PROGRAM: Final = "swarm-cronjob"
+_EVERY: Final = "@every "
 
 
 class CronSchedule(msgspec.Struct, frozen=True):
@@ -49,18 +46,28 @@ class CronSchedule(msgspec.Struct, frozen=True):
     zone: tzinfo = UTC
     overlap: str = "skip"
     missed: str = "run"
-    replicas: int = 1
-    """Tasks of a run; a job has a number of its own."""
+    replicas: int | None = None
+    """Tasks of a run; None: as many as the service has replicas, and at least one."""
     delay: int = 0
     """Runs begin so many ns after their time."""
+    interval: int = 0
+    """For `@every`: the times are the multiples of this, ns."""
 
     def next(self, after: int) -> int:
         """The first time after this one, ns."""
-        return _ns(next(CronSim(self.times, self._moment(after))))
+        if self.interval:
+            return self.latest(after) + self.interval
+        # In an hour that repeats, a fixed time of its first pass can follow a local time of its second.
+        return next(time for time in map(_ns, CronSim(self.times, self._moment(after))) if time > after)
 
     def latest(self, until: int) -> int:
         """The last time that is not after this one, ns."""
-        return _ns(next(CronSim(self.times, self._moment(until) + timedelta(seconds=1), reverse=True)))
+        if self.interval:
+            return until - until % self.interval
+        time = next(t for t in map(_ns, CronSim(self.times, self._moment(until + NS), reverse=True)) if t <= until)
+        while (following := self.next(time)) <= until:  # going back skips fixed times around a change of clocks
+            time = following
+        return time
 
     def wake_at(self, now: int) -> int:
         """When to look for a due run again, ns."""
@@ -78,15 +85,44 @@ def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
     """None for a service without a cron schedule. Raises InvalidArgument naming the label."""
     if SCHEDULE in labels:
         words = {name: _choice(name, labels.get(name, "")) for name in _CHOICES}
-        times, zone = _times(SCHEDULE, labels[SCHEDULE]), _zone(labels.get(ZONE, ""))
+        times, zone = _times(SCHEDULE, labels[SCHEDULE]), _zone(ZONE, labels.get(ZONE, ""))
         return CronSchedule(times, zone, words[OVERLAP], words[MISSED])
-    if labels.get(f"{CRONJOB}enable", "").lower() != "true":
-        return None
+    return _of_cronjob(labels) if is_labelled(labels) else None
+
+
+def is_labelled(labels: Mapping[str, str]) -> bool:
+    """Whether the labels ask for a schedule, valid or not."""
+    return SCHEDULE in labels or labels.get(f"{CRONJOB}enable", "").lower() in ("true", "t", "1")
+
+
+def _of_cronjob(labels: Mapping[str, str]) -> CronSchedule:
+    name, zone = f"{CRONJOB}schedule", ""
+    text = labels.get(name, "").strip()
+    if text.startswith(("CRON_TZ=", "TZ=")):
+        zone, _, text = text.partition("=")[2].partition(" ")
+        text = text.strip()
     skips = labels.get(f"{CRONJOB}skip-running", "").lower() == "true"
     replicas = labels.get(f"{CRONJOB}replicas", "1")
-    times = _times(f"{CRONJOB}schedule", labels.get(f"{CRONJOB}schedule", ""))
-    count = int(replicas) if replicas.isascii() and replicas.isdigit() else 1
-    return CronSchedule(times, overlap="skip" if skips else "replace", replicas=count, delay=_COURTESY_NS)
+    interval = _interval(name, text) if text.startswith(_EVERY) else 0
+    return CronSchedule(
+        text if interval else _times(name, text.replace("?", "*")),
+        _zone(name, zone),
+        overlap="skip" if skips else "replace",
+        replicas=int(replicas) if replicas.isascii() and replicas.isdigit() and len(replicas) < 7 else 1,
+        delay=_COURTESY_NS,
+        interval=interval,
+    )
+
+
+def _interval(name: str, text: str) -> int:
+    """In whole seconds, and at least one, as in swarm-cronjob."""
+    try:
+        interval = parse_duration(text.removeprefix(_EVERY).strip())
+    except (ValueError, OverflowError):
+        interval = 0
+    if not 0 < interval < 1 << 60:
+        raise InvalidArgument(f"label {name}: {text!r} names no interval. Example: '@every 1h30m'")
+    return max(interval // NS, 1) * NS
 
 
 def _choice(name: str, text: str) -> str:
@@ -107,14 +143,14 @@ def _times(name: str, text: str) -> str:
     return times
 
 
-def _zone(text: str) -> tzinfo:
+def _zone(name: str, text: str) -> tzinfo:
     if not text:
         return UTC
     try:
         return zoneinfo.ZoneInfo(text)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidArgument(
-            f"label {ZONE}: {text!r} is no time zone of this machine, such as Europe/Berlin (package tzdata)"
+            f"label {name}: {text!r} is no time zone that this manager knows. Example: Europe/Berlin"
         ) from None
 
 
@@ -126,54 +162,44 @@ def check_cron_schedule(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"label {stray} needs {SCHEDULE}")
         return
     cron_schedule(spec.labels)
-    policy = spec.task_template.restart_policy
-    ends = spec.mode.replicated is not None and policy is not None and policy.condition in ("none", "on-failure")
-    if not spec.mode.is_job and not ends:
+    if spec.mode.global_ is not None:
+        raise InvalidArgument(f"label {SCHEDULE}: runs have to end: make the service a job (--mode global-job)")
+    if not runs_end(spec):
         raise InvalidArgument(
             f"label {SCHEDULE}: runs have to end: make the service a job (--mode replicated-job), or give it "
             "--restart-condition none"
         )
 
 
+def runs_end(spec: ServiceSpec) -> bool:
+    """Whether a task that completes is not started again."""
+    policy = spec.task_template.restart_policy
+    return spec.mode.is_job or (policy is not None and policy.condition in ("none", "on-failure"))
+
+
 def of_labels(labels: Mapping[str, str]) -> CronSchedule | None:
-    """As `timetable`; None also for a wrong label, which an older release let pass."""
+    """As `cron_schedule`; None also for a schedule that this manager cannot read (see `error_of`)."""
     try:
         return cron_schedule(labels)
     except InvalidArgument:
         return None
 
 
-def next_run(service: Service, now: int) -> int | None:
-    """ns; None without a cron schedule."""
-    table = of_labels(service.spec.labels)
-    return table.next(max(now, service.meta.updated_at)) if table is not None else None
+def error_of(labels: Mapping[str, str]) -> str:
+    """Why the schedule starts no runs; empty if it does, or without one. Labels of swarm-cronjob are never refused, and
+    another manager may have accepted a time zone that this one lacks."""
+    try:
+        cron_schedule(labels)
+    except InvalidArgument as error:
+        return error.message
+    return ""
 
 
-def is_due(table: CronSchedule, service: Service, tasks: Sequence[Task], now: int) -> bool:
-    """Whether a run is to begin now."""
-    due = table.latest(now - table.delay)
-    if due <= service.meta.updated_at or (table.missed == "skip" and now - due > _LATE_NS):
-        return False
-    if table.overlap == "skip":
-        return not any(_ran_at(task, due) for task in tasks)
-    return table.overlap == "replace" or not any(map(_lives, tasks))
-
-
-def _lives(task: Task) -> bool:
-    return not task.status.state.terminal and task.desired_state <= TaskState.RUNNING
-
-
-def _ran_at(task: Task, moment: int) -> bool:
-    if task.meta.created_at >= moment:
-        return False
-    return _lives(task) or (task.status.state.terminal and task.status.timestamp > moment)
-
-
-def run(table: CronSchedule, spec: ServiceSpec) -> ServiceSpec:
-    """The spec that begins a run."""
-    template = spec.task_template
-    mode = spec.mode
-    if mode.replicated is not None:
-        mode = msgspec.structs.replace(mode, replicated=ReplicatedService(replicas=table.replicas))
-    template = msgspec.structs.replace(template, force_update=template.force_update + 1)
-    return msgspec.structs.replace(spec, mode=mode, task_template=template)
+def cronjob_service(services: Iterable[Service]) -> Service | None:
+    """A service that runs swarm-cronjob itself. Its labels are then left to it: it may use another time zone."""
+    for service in services:
+        spec = service.spec
+        repository = spec.task_template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+        if repository == _PROGRAM and (spec.mode.replicated is None or spec.mode.replicated.replicas != 0):
+            return service
+    return None

@@ -1,21 +1,32 @@
-"""Updates that try the new version on a few tasks first. Pure."""
+"""Canary updates (`shoal.canary`): a new task template runs on a few tasks until the user promotes it. Pure.
+
+`Service.canary` holds the last promoted spec for as long as the current one is unpromoted. `previous_spec` is the same
+spec meanwhile, for clients and for leaders that do not know `Service.canary`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.objects import Service
+from api.types.objects import CanaryStatus, Service, Task, TaskState
 from api.types.swarm import ServiceSpec, UpdateConfig
+from api.wire import runoptions
 from base.text import whole
+from manager.cron import schedule as cron
+from manager.labels.definitions import VOLUMES
 from manager.spec import updatestatus
+from manager.spec.specequal import specs_equal
 
 CANARY: Final = "shoal.canary"
-"""On a service: an update stops after so many tasks, until the label `shoal.promote` gets another value."""
+"""On a service: the number of tasks that get a new task template before its promotion."""
 PROMOTE: Final = "shoal.promote"
+"""On a service: a new value promotes the current spec."""
+TOKENS_MAX: Final = 32
+"""How many values of `shoal.promote` a service remembers."""
 _FOR_EVER_NS: Final = 1 << 62
 
 
@@ -26,31 +37,163 @@ def check_canary(labels: Mapping[str, str]) -> None:
         raise InvalidArgument(f"label {CANARY}: {text!r} is no number of tasks: 1")
 
 
-def limit(service: Service) -> int | None:
-    """The number of tasks that may have the new version; None: all."""
-    status, before = service.update_status, service.previous_spec
-    count = whole(service.spec.labels.get(CANARY, ""))
-    if not count or before is None or (status is not None and status.state != updatestatus.UPDATING):
-        return None
-    promoted = service.spec.labels.get(PROMOTE) != before.labels.get(PROMOTE)
-    return None if promoted else count
+def applies(spec: ServiceSpec) -> bool:
+    """Jobs and scheduled services have no rolling updates that a canary could hold."""
+    return not spec.mode.is_job and not cron.is_labelled(spec.labels)
+
+
+def count_of(spec: ServiceSpec) -> int:
+    """The number of canary tasks; 0 without the label."""
+    return (whole(spec.labels.get(CANARY, "")) or 0) if applies(spec) else 0
+
+
+def promoted_spec(service: Service) -> ServiceSpec | None:
+    """The last promoted spec; None if that is the current one."""
+    return service.canary.promoted_spec if service.canary is not None else None
+
+
+def specs_in_use(service: Service) -> list[ServiceSpec]:
+    """The specs from which new tasks can be created."""
+    promoted = promoted_spec(service)
+    return [service.spec] if promoted is None else [service.spec, promoted]
+
+
+def as_promoted(service: Service) -> Service:
+    """The service as its tasks outside the canary see it: with the promoted template and `shoal.run.*` options."""
+    status = service.canary
+    if status is None or status.promoted_spec is None:
+        return service
+    labels = {name: value for name, value in service.spec.labels.items() if not name.startswith(runoptions.PREFIX)}
+    labels |= {name: value for name, value in status.promoted_spec.labels.items() if name.startswith(runoptions.PREFIX)}
+    spec = replace(service.spec, task_template=status.promoted_spec.task_template, labels=labels)
+    return replace(service, spec=spec, spec_version=status.promoted_version)
+
+
+def has_template(task: Task, service: Service) -> bool:
+    return task.spec_version == service.spec_version or specs_equal(task.spec, service.spec.task_template)
 
 
 def rules(config: UpdateConfig) -> UpdateConfig:
-    """While the new version is on trial, any failure of its tasks brings the old one back, however late."""
-    return msgspec.structs.replace(config, failure_action="rollback", max_failure_ratio=0, monitor=_FOR_EVER_NS)
+    """Before the promotion, any failure of a canary task rolls the service back, however late."""
+    return replace(config, failure_action="rollback", max_failure_ratio=0, monitor=_FOR_EVER_NS)
 
 
 def waiting(done: int, of: int) -> str:
-    """The words of `UpdateStatus` while the update waits."""
+    """The message of `UpdateStatus` while the update waits."""
     return f"canary: {done} of {of} tasks are new; another value of the label {PROMOTE} updates the others"
 
 
-def is_promotion(before: ServiceSpec, after: ServiceSpec) -> bool:
-    """Whether an update only lets the new version go on. Then the old version stays the one to go back to."""
-    return _rest(before) == _rest(after) and before != after
+# --- changes of the state ---------------------------------------------------------------------------------------------
 
 
-def _rest(spec: ServiceSpec) -> ServiceSpec:
-    labels = {name: value for name, value in spec.labels.items() if name != PROMOTE}
-    return msgspec.structs.replace(spec, labels=labels)
+def initial(spec: ServiceSpec) -> CanaryStatus | None:
+    """The state of a service whose spec counts as promoted."""
+    return CanaryStatus(tokens=_remembered([], spec)) if count_of(spec) else None
+
+
+def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
+    """The state once the service has `spec`. Raises InvalidArgument if a schedule would bypass a pending promotion."""
+    status = service.canary or initial(service.spec)
+    if status is None and not count_of(spec):
+        return None
+    status = status or CanaryStatus(tokens=_remembered([], service.spec))
+    tokens = _remembered(status.tokens, spec)
+    promoted = status.promoted_spec or service.spec
+    if _promotes(status, service.spec, spec) or specs_equal(spec.task_template, promoted.task_template):
+        return CanaryStatus(tokens=tokens)
+    if not specs_equal(spec.task_template, service.spec.task_template):
+        if not count_of(spec) or _abandons_update(service, spec):
+            return CanaryStatus(tokens=tokens)
+        return CanaryStatus(
+            promoted_spec=promoted,
+            promoted_version=service.spec_version if status.promoted_spec is None else status.promoted_version,
+            count=count_of(spec),
+            after_version=service.meta.version,
+            first_token=spec.labels.get(PROMOTE),
+            tokens=tokens,
+        )
+    if not applies(spec):
+        raise InvalidArgument(
+            f"service {spec.name} cannot get a schedule while its canary waits: run shoald promote {spec.name} or "
+            f"docker service rollback {spec.name} first"
+        )
+    # `docker stack deploy` drops a label that was added by hand, so only a removal by itself is deliberate.
+    if CANARY not in spec.labels and _differs_only_in(CANARY, service.spec, spec):
+        return CanaryStatus(tokens=tokens)
+    count = status.count if count_of(spec) in (0, count_of(service.spec)) else count_of(spec)
+    return replace(status, promoted_spec=_with_volumes(promoted, service.spec, spec), count=count, tokens=tokens)
+
+
+def _abandons_update(service: Service, spec: ServiceSpec) -> bool:
+    """Whether `spec` goes back to what ran before a promoted update that has not completed."""
+    status, previous = service.update_status, service.previous_spec
+    if promoted_spec(service) is not None or previous is None or status is None:
+        return False
+    unfinished = status.state in (updatestatus.UPDATING, updatestatus.PAUSED)
+    return unfinished and specs_equal(spec.task_template, previous.task_template)
+
+
+def ended(service: Service) -> CanaryStatus | None:
+    """The state after a promotion or a rollback."""
+    return None if service.canary is None else CanaryStatus(tokens=service.canary.tokens)
+
+
+def _promotes(status: CanaryStatus, before: ServiceSpec, after: ServiceSpec) -> bool:
+    """A value that the service had before promotes only by itself: a stack file brings its old value back with each
+    deployment after a promotion by hand."""
+    token = after.labels.get(PROMOTE)
+    if token is None or token == before.labels.get(PROMOTE):
+        return False
+    return token not in status.tokens or (token != status.first_token and _differs_only_in(PROMOTE, before, after))
+
+
+def _differs_only_in(label: str, before: ServiceSpec, after: ServiceSpec) -> bool:
+    """Whether the label is all that changes among the labels, the tasks and their number."""
+    changed = {name for name in {*before.labels, *after.labels} if before.labels.get(name) != after.labels.get(name)}
+    return changed == {label} and before.mode == after.mode and specs_equal(before.task_template, after.task_template)
+
+
+def _remembered(tokens: list[str], spec: ServiceSpec) -> list[str]:
+    token = spec.labels.get(PROMOTE)
+    return tokens if token is None else [*(each for each in tokens if each != token), token][-TOKENS_MAX:]
+
+
+def _with_volumes(promoted: ServiceSpec, before: ServiceSpec, after: ServiceSpec) -> ServiceSpec:
+    """A `shoal.volumes` label that is set during a canary survives the rollback, which must not move data."""
+    value = after.labels.get(VOLUMES)
+    if value is None or value == before.labels.get(VOLUMES):
+        return promoted
+    return replace(promoted, labels=promoted.labels | {VOLUMES: value})
+
+
+def migrated(service: Service, tasks: Sequence[Task]) -> Service:
+    """The service with its state, if a leader of 0.1.0 wrote it last. No task has to restart for this state."""
+    status = initial(service.spec) if service.canary is None else None
+    if status is None:
+        return service
+    previous, update = service.previous_spec, service.update_status
+    token = service.spec.labels.get(PROMOTE)
+    if previous is None or token != previous.labels.get(PROMOTE):
+        earlier = _remembered([], previous) if previous is not None else []
+        return replace(service, canary=CanaryStatus(tokens=_remembered(earlier, service.spec)))
+    live = sorted((task for task in tasks if task.desired_state <= TaskState.RUNNING), key=lambda t: t.meta.created_at)
+    old = [task for task in live if not has_template(task, service)]
+    updating = update is not None and update.state == updatestatus.UPDATING
+    intact = not specs_equal(previous.task_template, service.spec.task_template)
+    if not (old if update is None else updating and (old or intact)):
+        return replace(service, canary=status)
+    # 0.1.0 overwrote the previous spec with each change during a canary. Then only the old tasks have the template.
+    of_previous = [task for task in old if specs_equal(task.spec, previous.task_template)]
+    intact = intact and (len(of_previous) > count_of(service.spec) or len(of_previous) == len(old))
+    witness = next(iter(of_previous if intact else old), None)
+    promoted = previous if intact or witness is None else replace(previous, task_template=witness.spec)
+    unpromoted = {task.slot or task.node_id for task in live if has_template(task, service)}
+    status = replace(
+        status,
+        promoted_spec=promoted,
+        promoted_version=witness.spec_version if witness is not None else 0,
+        count=max(count_of(service.spec), len(unpromoted)),
+        after_version=service.spec_version - 1,
+        first_token=token,
+    )
+    return replace(service, canary=status, previous_spec=promoted)

@@ -3,61 +3,117 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.labels import canary
 from manager.store.view import View
 
 AFTER: Final = "shoal.after"
 """On a service: names of services, with commas. Its tasks start once all tasks of these run, and are healthy if they
 have a health check. In a stack, the short names of the compose file will do."""
+COMPLETED: Final = "completed"
+"""After a name and a colon: the tasks of that service have to exit with 0, as those of a job."""
 WAITING: Final = "waiting for service "
 STACK: Final = "com.docker.stack.namespace"
 
 
-def names(labels: Mapping[str, str]) -> list[str]:
-    return [name.strip() for name in labels.get(AFTER, "").split(",") if name.strip()]
+class Dependency(NamedTuple):
+    name: str
+    condition: str
+
+    @property
+    def completed(self) -> bool:
+        return self.condition == COMPLETED
+
+
+def dependencies(labels: Mapping[str, str]) -> list[Dependency]:
+    entries = (entry.partition(":") for entry in labels.get(AFTER, "").split(",") if entry.strip())
+    return [Dependency(name.strip(), condition.strip()) for name, _, condition in entries]
 
 
 def check_order(own_name: str, labels: Mapping[str, str]) -> None:
-    """Raises InvalidArgument for an empty list, and for a service that would wait for itself."""
+    """Raises InvalidArgument for an empty list, an unknown condition, and a service that would wait for itself."""
     if AFTER not in labels:
         return
-    stack = labels.get(STACK, "")
-    if not names(labels):
+    stack, found = labels.get(STACK, ""), dependencies(labels)
+    if not found or not all(each.name for each in found):
         raise InvalidArgument(f"label {AFTER} names no service: db,cache")
-    if own_name in names(labels) or any(f"{stack}_{name}" == own_name for name in names(labels)):
-        raise InvalidArgument(f"label {AFTER}: service {own_name} would wait for itself")
+    for name, condition in found:
+        if condition not in ("", COMPLETED):
+            raise InvalidArgument(f"label {AFTER}: unknown condition {condition!r}. Example: db,migrate:{COMPLETED}")
+        if own_name in (name, f"{stack}_{name}"):
+            raise InvalidArgument(f"label {AFTER}: service {own_name} would wait for itself")
 
 
 def hindrance(view: View, task: Task) -> str:
     """Why a task may not start yet; "" if it may."""
-    for name in names(task.labels):
-        service = view.service_named(f"{task.labels.get(STACK, '')}_{name}") or view.service_named(name)
+    for dependency in dependencies(task.labels):
+        service = _find(view, task.labels, dependency.name)
         if service is None:
-            return f"{WAITING}{name}, which does not exist"
-        if not _is_ready(service, view.tasks_of_service(service.id)):
-            return f"{WAITING}{service.spec.name}"
+            return f"{WAITING}{dependency.name}, which does not exist"
+        if not _is_ready(service, view.tasks_of_service(service.id), completed=dependency.completed):
+            cycle = f", which waits for {task.service_name}" if _waits_for(view, service, task.service_id) else ""
+            return f"{WAITING}{service.spec.name}{cycle}"
     return ""
 
 
-def _is_ready(service: Service, tasks: list[Task]) -> bool:
-    """Whether all tasks run, or a job is done."""
+def _find(view: View, labels: Mapping[str, str], name: str) -> Service | None:
+    return view.service_named(f"{labels.get(STACK, '')}_{name}") or view.service_named(name)
+
+
+def _waits_for(view: View, service: Service, service_id: str) -> bool:
+    """Whether the labels lead from `service` to the other one, in any number of steps."""
+    seen, todo = {service.id}, [service]
+    while todo:
+        labels = todo.pop().spec.labels
+        for dependency in dependencies(labels):
+            if (other := _find(view, labels, dependency.name)) is not None and other.id not in seen:
+                seen.add(other.id)
+                todo.append(other)
+    return service_id in seen
+
+
+def _is_ready(service: Service, tasks: list[Task], *, completed: bool) -> bool:
+    """Whether each slot has a running task, or one that has completed and is not started again. For a job, and with
+    `completed`, only the latter counts."""
     mode = service.spec.mode
-    newest: dict[int | str, Task] = {}
+    if mode.is_job or runs.has_runs(service):
+        tasks = [task for task in tasks if runs.belongs(task, service)]
+    slots: dict[int | str, list[Task]] = {}
     for task in sorted(tasks, key=lambda task: task.meta.created_at):
-        if service.job is None or task.job_iteration == service.job.iteration:
-            newest[task.slot or task.node_id] = task
-    if mode.is_job:
-        total = mode.replicated_job.total_completions or 0 if mode.replicated_job is not None else 1
-        return len(newest) >= total and all(task.status.state is TaskState.COMPLETE for task in newest.values())
-    running = sum(_runs(task) for task in tasks)
+        if task.desired_state < TaskState.REMOVE:
+            slots.setdefault(task.slot or task.node_id, []).append(task)
+    ready = {key for key, slot in slots.items() if _is_done(slot[-1], service)}
+    if not (completed or mode.is_job):
+        ready |= {key for key, slot in slots.items() if any(map(_runs, slot))}
+    if mode.on_each_node:  # a node that is down or drained does not count, but a task that was given up does
+        needed = {key for key, slot in slots.items() if slot[-1].wanted or _failed(slot[-1], service)}
+        return bool(ready) and needed <= ready
+    if mode.replicated_job is not None:
+        return len(ready) >= (mode.replicated_job.total_completions or 0)
+    if service.schedule is not None and service.schedule.run is not None:
+        return len(ready) >= service.schedule.run.tasks
     replicas = mode.replicated.replicas if mode.replicated is not None else None
-    if mode.on_each_node:
-        return running > 0 and all(_runs(task) for task in newest.values() if task.desired_state <= TaskState.RUNNING)
-    return running >= (1 if replicas is None else replicas)
+    return len(ready) >= (1 if replicas is None else replicas)
+
+
+def _is_done(task: Task, service: Service) -> bool:
+    """A task of an earlier spec does not count: the new version of a migration is about to run."""
+    if task.status.state is not TaskState.COMPLETE:
+        return False
+    if service.spec.mode.is_job or runs.has_runs(service):
+        return True
+    current = canary.has_template(task, service) or canary.has_template(task, canary.as_promoted(service))
+    return current and cron.runs_end(service.spec)
+
+
+def _failed(task: Task, service: Service) -> bool:
+    return service.spec.mode.is_job and task.status.state in (TaskState.FAILED, TaskState.REJECTED)
 
 
 def _runs(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.RUNNING
+    return task.status.state is TaskState.RUNNING and task.wanted

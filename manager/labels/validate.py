@@ -13,7 +13,7 @@ from api.types.swarm import ServiceSpec
 from api.wire import publishing, runoptions
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
-from manager.labels import canary, dependson
+from manager.labels import availability, canary, dependson
 from manager.labels.definitions import MESH, REBALANCE, VOLUMES, check_mesh, check_volumes, moves_a_minute
 
 
@@ -32,6 +32,8 @@ SERVICE_LABELS: Final = (
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
     ServiceLabel(dependson.AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
     ServiceLabel(canary.CANARY, lambda spec: canary.check_canary(spec.labels), level=2),
+    ServiceLabel(availability.MIN_AVAILABLE, availability.check_min_available, level=3),
+    ServiceLabel(availability.DRAIN_TIMEOUT, availability.check_drain_timeout, level=3),
     ServiceLabel(cron.SCHEDULE, cron.check_cron_schedule, level=2),
     ServiceLabel(autoscaling.SCALE, autoscaling.check_scale, level=2),
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
@@ -50,4 +52,16 @@ def needed(labels: Mapping[str, str]) -> Need:
     found = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
     ]
+    if any(each.completed for each in dependson.dependencies(labels)):
+        found.append(Need(3, f"label {dependson.AFTER} with :{dependson.COMPLETED}"))
     return max(found, default=Need())
+
+
+def warnings(spec: ServiceSpec) -> list[str]:
+    """About labels that are accepted, but do not do what the user may expect."""
+    found = []
+    if error := cron.error_of(spec.labels):
+        found.append(f"the swarm starts no scheduled runs of this service: {error}")
+    if canary.CANARY in spec.labels and not canary.applies(spec):
+        found.append(f"label {canary.CANARY} has no effect on jobs and scheduled services: each run uses the new spec")
+    return found

@@ -22,9 +22,11 @@ import msgspec
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement, Resources
 from base.clock import NS
+from manager.labels.availability import min_available
 from manager.labels.definitions import VOLUMES, moves_a_minute
-from manager.orchestrator.plan import replicas_of
-from manager.orchestrator.slots import is_dirty, slots_of
+from manager.orchestrator.eviction import starts_beside
+from manager.orchestrator.restart import lost_with_node
+from manager.orchestrator.slots import is_dirty, replicas_of, slots_of
 from manager.spec import constraints
 from manager.spec.reservations import occupies, reservations
 from manager.spec.updatestatus import OVER
@@ -32,9 +34,6 @@ from manager.spec.updatestatus import OVER
 MINUTE_NS: Final = 60 * NS
 FAILED_LATELY_NS: Final = 5 * MINUTE_NS
 """A node with such a recent failure of the service's task is not a target for a move."""
-LOST: Final = "the container ended while the daemon was away"
-"""The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py). Such an error says
-nothing of how tasks fare on that node."""
 
 
 class Move(msgspec.Struct, frozen=True):
@@ -94,8 +93,13 @@ def is_steady(service: Service, own: Sequence[Task]) -> bool:
 
 
 def _movable(service: Service) -> bool:
-    """Whether the service's tasks may be anywhere, at any time. Tasks of jobs may not, nor tasks with ports or generic
-    resources of their node."""
+    """Whether the service's tasks may be anywhere, at any time. Tasks of jobs and scheduled runs may not, nor tasks
+    with ports or generic resources of their node, nor tasks that `shoal.min-available` cannot spare."""
+    policy = service.spec.task_template.restart_policy
+    if service.schedule is not None or (policy is not None and policy.condition == "none"):
+        return False
+    if min_available(service.spec.labels) >= max(replicas_of(service), 1) and not starts_beside(service):
+        return False
     resources = service.spec.task_template.resources
     reserved = resources.reservations if resources is not None else None
     held = (
@@ -142,7 +146,7 @@ def _avoided(own: Iterable[Task], now: int) -> dict[str, int]:
     """Nodes unfit as a target, and the end of this time, ns."""
     until: dict[str, int] = {}
     for task in own:
-        failed = task.status.state in (TaskState.FAILED, TaskState.REJECTED) and not task.status.err.endswith(LOST)
+        failed = task.status.state in (TaskState.FAILED, TaskState.REJECTED) and not lost_with_node(task)
         if failed and now - task.status.timestamp < FAILED_LATELY_NS:
             until[task.node_id] = max(until.get(task.node_id, 0), task.status.timestamp + FAILED_LATELY_NS)
     return until
@@ -182,7 +186,7 @@ def all_moves(
 
 
 def _runs(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.desired_state is TaskState.RUNNING
+    return task.status.state is TaskState.RUNNING and task.desired_state is TaskState.RUNNING and not task.eviction
 
 
 def _cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> dict[str, Cell]:

@@ -1,81 +1,164 @@
-"""Jobs: services whose tasks run to their end. Pure.
+"""Jobs and scheduled runs: tasks that run to their end. Pure.
 
 A replicated job has a slot for each requested completion; slots begin in order, and at most `MaxConcurrent` tasks run
 at a time. A global job has a slot for each node present at its begin. Within a slot the restart policy decides as for
 any other service. A slot is done once its newest task has completed: a task replaced by another (its node was lost, or
 drained) counts for nothing, whatever its end.
 
-Each update of the service begins a new iteration, in which a slot waits until its earlier task has stopped.
+Each update of a job begins a new iteration, in which a slot waits until its earlier task has stopped. A scheduled
+service that is no job is planned in the same way, with all tasks of a run at once (`manager.cron.runs`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import count
+from typing import NamedTuple
 
-from api.types.objects import Task, TaskState
-from api.types.swarm import ReplicatedJob
-from manager.cron import schedule as cron
-from manager.orchestrator.restart import stopped
-from manager.orchestrator.slots import Context, Slot, SlotPlan, end, plan_slot, settled, slots_of, takes_each
+from api.types.objects import EvictionCause, Service, Task, TaskState
+from manager.cron import runs
+from manager.orchestrator.eviction import Budget, plan_cancellation, plan_with_evictions
+from manager.orchestrator.restart import runs_once, stopped
+from manager.orchestrator.slots import (
+    Context,
+    Slot,
+    SlotPlan,
+    end,
+    eviction_cause,
+    settled,
+    slots_of,
+    takes_each,
+)
 
 
-def plan_job(context: Context, tasks: Sequence[Task]) -> list[SlotPlan]:
+class RunPlan(NamedTuple):
+    slots: list[SlotPlan]
+    finished_at: int = 0
+    """0 while the run goes on."""
+
+
+def plan_run(context: Context, tasks: Sequence[Task]) -> RunPlan:
     """The present plan, slot by slot."""
-    job = context.service.job
-    assert job is not None, "the control API writes it with the service"
-    if not job.started_at:  # it waits for the first time of its cron schedule
-        return []
-    present = [task for task in tasks if task.job_iteration == job.iteration]
-    past = [task for task in tasks if task.job_iteration != job.iteration]
-    slots = slots_of(present)
+    service = context.service
+    run = service.schedule.run if service.schedule is not None else None
+    started_at = service.job.started_at if service.job is not None else run.started_at if run is not None else 0
+    if not started_at:  # it waits for the first time of its cron schedule
+        return RunPlan([])
+    finished_at = run.finished_at if run is not None else 0
+    past = [task for task in tasks if not runs.belongs(task, service)]
+    slots = slots_of([task for task in tasks if runs.belongs(task, service)])
     busy = Counter(_key(task) for task in past if not stopped(task, context.nodes))
-    replicated = context.service.spec.mode.replicated_job
-    plans = [_over(context, task, replicated) for task in past]
-    if replicated is None:
-        for node_id, node in context.nodes.items():
-            if node.meta.created_at <= job.started_at and node_id not in busy:
-                slots.setdefault(node_id, Slot(0, node_id, []))
-        for slot in slots.values():
-            plans.append(_plan(context, slot, may_create=takes_each(context.service, context.nodes.get(slot.node_id))))
-        return plans
+    # Without a job, a finished run leaves tasks alone that a leader of 0.1.0 did not replace.
+    plans = [_over(context, task) for task in past if service.job is not None or not finished_at or _ended(task)]
+    if service.spec.mode.on_each_node:
+        may_begin = service.job is not None or not finished_at  # a job catches up on a node that was away
+        missing = _plan_global(context, slots, busy, plans, started_at if may_begin else -1)
+    else:
+        missing = _plan_replicated(context, slots, busy, plans, may_begin=not finished_at)
+    if missing or not all(_at_rest(context, slot) for slot in slots.values()):
+        return RunPlan(plans)
+    return RunPlan(plans, finished_at or _end_of(slots.values(), started_at, context.now))
+
+
+def _plan_global(
+    context: Context, slots: dict[str, Slot], busy: Counter[str], plans: list[SlotPlan], joined_by: int
+) -> bool:
+    """Returns whether tasks have yet to be created."""
+    taking = {node_id for node_id, node in context.nodes.items() if takes_each(context.service, node)}
+    plans += [_plan(context, slot, may_create=slot.node_id in taking) for slot in slots.values()]
+    missing = [key for key in sorted(taking - slots.keys()) if context.nodes[key].meta.created_at <= joined_by]
+    plans += [_plan(context, Slot(0, node_id, [])) for node_id in missing if node_id not in busy]
+    return bool(missing)
+
+
+def _plan_replicated(
+    context: Context, slots: dict[str, Slot], busy: Counter[str], plans: list[SlotPlan], *, may_begin: bool
+) -> bool:
+    """Returns whether tasks have yet to be created."""
+    total, job = _size(context.service), context.service.spec.mode.replicated_job
+    if job is None:  # `docker service scale` has made the run smaller
+        for slot in sorted(slots.values(), key=lambda slot: slot.number)[total:]:
+            plans.append(SlotPlan([end(task, TaskState.REMOVE) for task in slots.pop(str(slot.number)).tasks]))
     plans += [_plan(context, slot) for slot in slots.values()]
-    remaining = (replicated.max_concurrent or 0) - busy.total() - sum(not _at_rest(slot) for slot in slots.values())
-    for number in range(1, (replicated.total_completions or 0) + 1):
+    missing = total - len(slots) if may_begin else 0
+    remaining = missing
+    if job is not None:
+        active = sum(not _at_rest(context, slot) for slot in slots.values())
+        remaining = (job.max_concurrent or 0) - busy.total() - active
+    free = (number for number in count(1) if str(number) not in slots)
+    for _, number in zip(range(missing), free, strict=False):
         if remaining <= 0:
             break
-        if str(number) not in slots and str(number) not in busy:
+        if str(number) not in busy:
             plans.append(_plan(context, Slot(number, "", [])))
             remaining -= 1
-    return plans
+    return missing > 0
+
+
+def _size(service: Service) -> int:
+    """The number of slots in a run of a replicated service."""
+    job = service.spec.mode.replicated_job
+    if job is not None:
+        return job.total_completions or 0
+    return service.schedule.run.tasks if service.schedule is not None and service.schedule.run is not None else 0
 
 
 def _key(task: Task) -> str:
     return str(task.slot or task.node_id)
 
 
-def _over(context: Context, task: Task, replicated: ReplicatedJob | None) -> SlotPlan:
-    """A task of an earlier iteration. As with dockerd, an ended task of a replicated job stays in the history of its
+def _ended(task: Task) -> bool:
+    return task.status.state.terminal
+
+
+def _over(context: Context, task: Task) -> SlotPlan:
+    """A task of an earlier run. As with dockerd, an ended task of a replicated job stays in the history of its
     slot, and all others go. With a cron schedule all stay: users look for runs that were replaced."""
-    scheduled = cron.of_labels(context.service.spec.labels) is not None
-    if replicated is not None:
-        remembered = task.slot <= (replicated.total_completions or 0)
-    else:
-        remembered = task.node_id in context.nodes and scheduled
-    if remembered and task.status.state.terminal:
+    service = context.service
+    scheduled = service.schedule is not None
+    remembered = task.node_id in context.nodes and scheduled if not task.slot else task.slot <= _size(service)
+    if remembered and _ended(task) and service.job is not None:
         return SlotPlan()
     desired = TaskState.SHUTDOWN if remembered and scheduled else TaskState.REMOVE
     return SlotPlan([end(task, desired)] if task.desired_state < desired else [])
 
 
 def _plan(context: Context, slot: Slot, *, may_create: bool = True) -> SlotPlan:
-    return SlotPlan() if _done(slot) else plan_slot(context, slot, may_update=False, may_create=may_create)
+    """A task that has no node yet follows the service. All others keep their spec until the next run."""
+    if (cancelled := plan_cancellation(context, slot)) is not None:
+        return cancelled
+    if _done(slot):
+        ending = slot.live if context.service.job is None else [task for task in slot.live if not _ended(task)]
+        return SlotPlan([end(task) for task in ending])
+    task = slot.wanted
+    if task is not None and task.status.state < TaskState.ASSIGNED and _excluded(context, slot):
+        return SlotPlan([end(task, TaskState.REMOVE)])
+    pending = task is not None and task.status.state < TaskState.ASSIGNED and may_create
+    return plan_with_evictions(context, slot, Budget(), may_update=pending, may_create=may_create)
 
 
-def _at_rest(slot: Slot) -> bool:
-    """Whether nothing runs in a slot, now or later: the slot is done, or was given up."""
-    return _done(slot) or (slot.wanted is None and settled(slot))
+def _excluded(context: Context, slot: Slot) -> bool:
+    """Whether the slot's node cannot take a task now. The slot is created again when it can."""
+    return bool(slot.node_id) and not takes_each(context.service, context.nodes.get(slot.node_id))
+
+
+def _at_rest(context: Context, slot: Slot) -> bool:
+    """Whether the run does not wait for the slot: it is done, was given up, or depends on a node that is away."""
+    task = slot.wanted
+    if _done(slot):
+        return True
+    if task is None:
+        return settled(slot) or _excluded(context, slot)
+    down = eviction_cause(task, context.nodes) is EvictionCause.NODE_DOWN
+    return down and task.status.state is TaskState.RUNNING and (bool(slot.node_id) or runs_once(task))
 
 
 def _done(slot: Slot) -> bool:
     return slot.newest is not None and slot.newest.status.state is TaskState.COMPLETE
+
+
+def _end_of(slots: Iterable[Slot], started_at: int, now: int) -> int:
+    """When the last task ended, which a node may report much later."""
+    last = [slot.newest for slot in slots if slot.newest is not None]
+    return min(now, max([started_at, *(task.status.timestamp if _ended(task) else now for task in last)]))

@@ -25,12 +25,14 @@ PLAN_AGAIN_S = 5
 
 
 class Orchestrator:
-    """Leader only. Owns the creation of tasks, their desired state, and `service.update_status`."""
+    """Leader only. Owns the creation of tasks, their desired state, `service.update_status` and `service.slots`."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._dirty: set[str] = set()
         self._wake_at: dict[str, int] = {}
+        self._following: set[str] = set()
+        """Services whose plan depends on the normal progress of their tasks."""
         self._throttle = Throttle()
 
     async def run(self) -> None:
@@ -64,8 +66,12 @@ class Orchestrator:
     def _put(self, service_id: str, plan: ServicePlan, batch: Batch) -> None:
         if plan.wake_at is not None:
             self._wake_at[service_id] = plan.wake_at
+        if plan.follows_progress:
+            self._following.add(service_id)
         if plan.service is not None:
-            batch.put(plan.service)
+            stored = batch.view.get(Service, service_id)
+            recorded = stored is not None and stored.update_status == plan.service.update_status
+            (batch.put_state if recorded else batch.put)(plan.service)
         for group in plan.groups:
             if batch.full:
                 self._dirty.add(service_id)
@@ -77,6 +83,7 @@ class Orchestrator:
         tasks = batch.view.tasks_of_service(service_id)
         service = batch.view.get(Service, service_id)
         self._wake_at.pop(service_id, None)
+        self._following.discard(service_id)
         if service is None:
             return ServicePlan(plan_removal(tasks))
         try:
@@ -108,6 +115,8 @@ class Orchestrator:
 
     def _updating(self, service_id: str) -> bool:
         """Whether an update waits for the progress of the service's tasks, or an old task for its successor."""
+        if service_id in self._following:
+            return True
         service = self._store.view().get(Service, service_id)
         if service is None or service.update_status is None:
             return False
@@ -129,7 +138,7 @@ def task_matters(change: Change) -> bool:
     new: Task | None = change.new
     if old is None or new is None or old.desired_state is not new.desired_state:
         return True
-    return new.status.state.terminal or old.node_id != new.node_id
+    return new.status.state.terminal or old.node_id != new.node_id or old.eviction != new.eviction
 
 
 def node_matters(change: Change) -> bool:

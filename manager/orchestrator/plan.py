@@ -1,13 +1,14 @@
 """A whole service: its slots, and a plan for each. Pure.
 
-Replicated services keep `replicas` numbered slots; global services keep a slot for each fit node. Jobs have a plan of
-their own.
+Replicated services keep `replicas` numbered slots; global services keep a slot for each fit node. Jobs and scheduled
+runs have a plan of their own.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -16,7 +17,12 @@ from msgspec.structs import replace
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
-from manager.orchestrator.jobs import plan_job
+from manager.cron import runs
+from manager.labels import canary, homes, revisions
+from manager.labels.definitions import VOLUMES
+from manager.orchestrator.canaries import Targets, holds_canary, targets_of
+from manager.orchestrator.eviction import budget_of, plan_with_evictions
+from manager.orchestrator.jobs import plan_run
 from manager.orchestrator.slots import (
     Context,
     Slot,
@@ -25,7 +31,7 @@ from manager.orchestrator.slots import (
     fits,
     is_dirty,
     meets,
-    plan_slot,
+    replicas_of,
     shut_out,
     slots_of,
     takes_each,
@@ -36,11 +42,13 @@ DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
 
 
 class ServicePlan(msgspec.Struct):
-    """Groups of tasks, each for a single transaction, and the service after a change of its update status."""
+    """Groups of tasks, each for a single transaction, and the service after a change of its stored state."""
 
     groups: list[list[Task]] = msgspec.field(default_factory=list)
     service: Service | None = None
     wake_at: int | None = None
+    follows_progress: bool = False
+    """Whether the plan depends on the normal progress of tasks, such as a start."""
 
     def add(self, plan: SlotPlan) -> None:
         if plan.puts:
@@ -54,6 +62,26 @@ class ServicePlan(msgspec.Struct):
 
 def plan_service(context: Context, tasks: Sequence[Task]) -> ServicePlan:
     """The present changes of a service's tasks."""
+    stored = context.service
+    context = replace(context, service=homes.recorded(revisions.migrated(stored, tasks), tasks, context.now))
+    plan = _plan_tasks(context, tasks)
+    service = plan.service or context.service
+    puts = {task.id: task for group in plan.groups for task in group}
+    after = [*({task.id: task for task in tasks} | puts).values()] if puts else tasks
+    if puts:
+        service = homes.recorded(service, after, context.now)
+    plan.service = None if service is stored or service == stored else service
+    plan.follows_progress = homes.is_tracked(service) or _awaits_successor(after)
+    return plan
+
+
+def _awaits_successor(tasks: Sequence[Task]) -> bool:
+    """Whether a task keeps running until another one does."""
+    live = [task for task in tasks if task.desired_state <= TaskState.RUNNING]
+    return any(task.eviction for task in live) or len({task.slot or task.node_id for task in live}) < len(live)
+
+
+def _plan_tasks(context: Context, tasks: Sequence[Task]) -> ServicePlan:
     plan, orphans = ServicePlan(), dict[str, Task]()
     for task in tasks:
         if (when := _orphaned_at(task, context.nodes)) is not None and when > context.now:
@@ -62,17 +90,27 @@ def plan_service(context: Context, tasks: Sequence[Task]) -> ServicePlan:
             orphans[task.id] = _orphan(task, context.now)
             plan.groups.append([orphans[task.id]])
     present = [orphans.get(task.id, task) for task in tasks]
-    if context.service.job is not None:
-        for each in plan_job(context, present):
-            plan.add(each)
+    if context.service.job is not None or runs.has_runs(context.service):
+        _plan_run(context, present, plan)
         return plan
-    present = [_placed(context, task, plan) for task in present]
+    if canary.promoted_spec(context.service) is None:
+        present = [_placed(context, task, plan) for task in present]
     slots = slots_of(present)
     if context.service.spec.mode.global_ is not None:
         _plan_global(context, slots, plan)
     else:
         _plan_replicated(context, slots, plan)
     return plan
+
+
+def _plan_run(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> None:
+    slots, finished_at = plan_run(context, tasks)
+    for each in slots:
+        plan.add(each)
+    status = context.service.schedule
+    if status is not None and status.run is not None and status.run.finished_at != finished_at:
+        run = replace(status.run, finished_at=finished_at)
+        plan.service = replace(context.service, schedule=replace(status, run=run))
 
 
 def _placed(context: Context, task: Task, plan: ServicePlan) -> Task:
@@ -97,64 +135,70 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
     return [[end(task, TaskState.REMOVE)] for task in tasks if task.desired_state < TaskState.REMOVE]
 
 
-def replicas_of(service: Service) -> int:
-    """Requested number of slots; 1 without a number in the spec."""
-    replicated = service.spec.mode.replicated
-    return 1 if replicated is None or replicated.replicas is None else replicated.replicas
-
-
 def _plan_replicated(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:
     surplus = len(slots) - replicas_of(context.service)
     if surplus > 0:
-        for slot in _expendable(list(slots.values()))[:surplus]:
+        for slot in _removal_order(context, slots)[:surplus]:
             plan.groups += [[end(task, TaskState.REMOVE)] for task in slot.tasks]
             del slots[str(slot.number)]
-    ordered = dict(sorted(slots.items(), key=lambda item: item[1].number))
-    update = plan_update(context, ordered)
+    present = dict(sorted(slots.items(), key=lambda item: item[1].number))
+    free = homes.free_numbers(context.service, {slot.number for slot in slots.values()})
+    wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
+    targets = targets_of(context, wanted)
+    update = plan_update(targets, present)
     _finish(context.service, plan, update)
     if update.roll_back:
         return
-    context = _under(context, update)
-    for key, slot in ordered.items():
-        plan.add(plan_slot(context, slot, may_update=key in update.may_update))
-    number = 0
-    for _ in range(-surplus):
-        number += 1
-        while str(number) in slots:
-            number += 1
-        plan.add(plan_slot(context, Slot(number, "", []), may_update=False))
+    targets, budget = _under(targets, update), budget_of(context, present, update.may_update)
+    for key, slot in wanted.items():
+        plan.add(plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update))
 
 
 def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:
     everywhere = dict(slots)
     for node_id in context.nodes:
         everywhere.setdefault(node_id, Slot(0, node_id, []))
-    taking = {node_id for node_id, node in context.nodes.items() if takes_each(context.service, node)}
+    targets = targets_of(context, everywhere)
+    taking = {key for key, node in context.nodes.items() if takes_each(targets.of(key).service, node)}
     # An update waits for no absent node: after its return, the node gets a task of the new spec at once.
-    update = plan_update(context, {key: slot for key, slot in slots.items() if slot.node_id in taking})
+    update = plan_update(targets, {key: slot for key, slot in slots.items() if key in taking})
     _finish(context.service, plan, update)
     if update.roll_back:
         return
-    context = _under(context, update)
+    targets, budget = _under(targets, update), budget_of(context, slots, update.may_update)
     for key, slot in everywhere.items():
-        if shut_out(context, slot):
+        if shut_out(targets.of(key), slot):
             plan.groups.append([end(task) for task in slot.live])
         else:
-            plan.add(plan_slot(context, slot, may_update=key in update.may_update, may_create=slot.node_id in taking))
+            may_update, may_create = key in update.may_update, key in taking
+            plan.add(plan_with_evictions(targets.of(key), slot, budget, may_update=may_update, may_create=may_create))
 
 
-def _under(context: Context, update: UpdatePlan) -> Context:
-    """The context for the slots, with the update's new status. After a pause no new task may replace an old one."""
-    return replace(context, service=msgspec.structs.replace(context.service, update_status=update.status))
+def _under(targets: Targets, update: UpdatePlan) -> Targets:
+    """The contexts for the slots, with the update's new status. After a pause no new task may replace an old one."""
+
+    def under(context: Context) -> Context:
+        return replace(context, service=replace(context.service, update_status=update.status))
+
+    return replace(targets, current=under(targets.current), promoted=targets.promoted and under(targets.promoted))
 
 
 def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
     """Add the update's status to the plan. With `roll_back`, the slots are planned next time, for the restored spec."""
     plan.wake(update.wake_at)
     if update.status != service.update_status:
-        plan.service = msgspec.structs.replace(service, update_status=update.status)
+        plan.service = replace(service, update_status=update.status)
         if update.roll_back:
-            plan.service = msgspec.structs.replace(plan.service, spec=service.previous_spec, previous_spec=None)
+            spec = canary.promoted_spec(service) or service.previous_spec
+            plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=canary.ended(service))
+
+
+def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:
+    """Slots with data go in the reverse order of their creation. Among other slots, a canary goes last."""
+    if VOLUMES in context.service.spec.labels:
+        numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()))
+        return [slots[str(number)] for number in numbers]
+    return sorted(_expendable(list(slots.values())), key=lambda slot: holds_canary(context, slot))
 
 
 def _expendable(slots: list[Slot]) -> list[Slot]:
@@ -180,7 +224,8 @@ def _expendable(slots: list[Slot]) -> list[Slot]:
 
 
 def _runs(slot: Slot) -> bool:
-    return slot.wanted is not None and slot.wanted.status.state is TaskState.RUNNING
+    task = slot.wanted
+    return task is not None and task.status.state is TaskState.RUNNING and not task.unreachable
 
 
 def _node(slot: Slot) -> str:

@@ -28,7 +28,7 @@ def progress(service: Service, tasks: Sequence[Task]) -> Progress | None:
         return None
     newest: dict[int | str, Task] = {}
     for task in tasks:
-        if task.desired_state <= TaskState.RUNNING:
+        if task.wanted:
             key = task.slot or task.node_id
             other = newest.get(key)
             if other is None or other.meta.created_at <= task.meta.created_at:

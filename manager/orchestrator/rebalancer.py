@@ -1,7 +1,8 @@
 """The rebalancer's shell: a single move at a time in the whole swarm, each decided on and written in a single
 transaction.
 
-The orchestrator does the rest, as in an update: the new task is prepared, the old task stops, the new task runs.
+The orchestrator does the rest, as in an update: the new task is prepared, the old task stops, the new task runs. With
+the order `start-first` the new task runs before the old one stops (`eviction.py`).
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ from typing import Final
 
 import msgspec
 
-from api.types.objects import Cluster, Node, Service, Task
+from api.types.objects import Cluster, Eviction, EvictionCause, Node, Service, Task, TaskState
 from base.clock import NS
 from base.ids import swarm_id
 from manager.orchestrator import balance
+from manager.orchestrator.eviction import starts_beside
 from manager.orchestrator.slots import Context, Slot, end, make_task, slots_of
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -74,10 +76,12 @@ def _step(batch: Batch) -> int | None:
 def _put(batch: Batch, service: Service, move: balance.Move, nodes: dict[str, Node]) -> None:
     slot = slots_of(batch.view.tasks_of_service(service.id))[str(move.task.slot)]
     leaving = end(move.task)
+    if starts_beside(service):
+        leaving = msgspec.structs.replace(move.task, eviction=Eviction(cause=EvictionCause.REBALANCE, since=batch.now))
     others = [leaving if task.id == leaving.id else task for task in slot.tasks]
     successor = make_task(Context(service, nodes, batch.now, swarm_id), Slot(slot.number, "", others))
     batch.put(leaving)
-    batch.put(msgspec.structs.replace(successor, moved_from=move.source))
+    batch.put(msgspec.structs.replace(successor, moved_from=move.source, desired_state=TaskState.READY))
 
 
 def budgets_of(services: Sequence[Service], cluster: Cluster | None) -> list[tuple[Service, int]]:

@@ -13,11 +13,16 @@ from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
+from manager.cron.schedule import is_labelled
 
 STOP_WAIT_NS: Final = 60 * NS
 """A successor waits no longer for the end of an earlier task: a long grace period must not leave its slot empty."""
 SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 """Ended without a request to stop."""
+LOST: Final = "the container ended while the daemon was away"
+"""The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py)."""
+REPORT_NS: Final = 10 * NS
+"""A node that returns reports within this time what ended while it was down."""
 
 
 def policy_of(task: Task) -> RestartPolicy:
@@ -30,6 +35,15 @@ def runs_once(task: Task) -> bool:
     return policy_of(task).condition == "none" and task.job_iteration is None
 
 
+def lost_with_node(task: Task) -> bool:
+    """Whether the task ended because its host did. That says nothing about its spec. A host that shuts down sends its
+    containers a signal, so any exit while the node was down counts."""
+    if task.status.state not in SELF_ENDED:
+        return False
+    just_back = task.reconnected_at > 0 and task.status.timestamp <= task.reconnected_at + REPORT_NS
+    return task.status.err.endswith(LOST) or task.unreachable or just_back
+
+
 def should_restart(task: Task, history: Sequence[Task]) -> bool:
     """Whether a task ended without an order gets a successor.
 
@@ -40,7 +54,10 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
     policy = policy_of(task)
     if policy.condition == "none":
         return False
-    if policy.condition == "on-failure" and task.status.state is TaskState.COMPLETE:
+    completed = task.status.state is TaskState.COMPLETE
+    if lost_with_node(task) and not (completed and is_labelled(task.labels)):
+        return True
+    if policy.condition == "on-failure" and completed:
         return False
     if not policy.max_attempts:
         return True
@@ -51,6 +68,7 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
         if other.id != task.id
         and other.spec_version == task.spec_version
         and other.status.state in SELF_ENDED
+        and not lost_with_node(other)
         and (not window or task.status.timestamp - other.status.timestamp < window)
     ]
     return len(attempts) < policy.max_attempts
@@ -90,7 +108,7 @@ def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) 
     if not before:
         return 0
     last = before[-1]
-    if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version:
+    if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version or lost_with_node(last):
         return 0
     delay = policy_of(task).delay
     return task.meta.created_at + (RESTART_DELAY_NS if delay is None else delay)

@@ -3,7 +3,8 @@
 Invariant: at most a single task of a slot is wanted (desired state up to RUNNING). It may run only after the stop of
 all earlier tasks, or some time after the order to stop them (`restart.release_time`). The tasks of a down node count as
 stopped here; if the node returns, it holds the new task back itself (`worker.exec.predecessors`). With the order
-`start-first` the old task is wanted, too, until the new task has run for a moment.
+`start-first` the old task is wanted, too, until the new task has run for a moment. `eviction.py` keeps
+it wanted in more cases, and plans the rest of the slot here.
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ from typing import Final
 
 import msgspec
 
-from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskState, TaskStatus
+from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
 from base.clock import NS
-from manager.labels.definitions import VOLUMES
+from manager.labels import homes
+from manager.labels.definitions import STAY, VOLUMES
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
 from manager.spec import constraints
 from manager.spec.specequal import specs_equal
@@ -79,6 +81,12 @@ def slots_of(tasks: Sequence[Task]) -> dict[str, Slot]:
     return {key: Slot(group[0].slot, "" if group[0].slot else group[0].node_id, group) for key, group in groups.items()}
 
 
+def replicas_of(service: Service) -> int:
+    """Requested number of slots; 1 without a number in the spec."""
+    replicated = service.spec.mode.replicated
+    return 1 if replicated is None or replicated.replicas is None else replicated.replicas
+
+
 def is_dirty(task: Task, service: Service) -> bool:
     """Whether the task differs from the service's present spec. For a wanted task, only ports published by its own
     container count: all others are the routing mesh's, which only needs the task to be on the ingress network. A slot
@@ -120,8 +128,8 @@ def is_outdated(context: Context, slot: Slot) -> bool:
     task = standing(context, slot) or newest
     if task is None or newest is None:
         return False
-    given_up = task.status.state.terminal and settled(slot)
-    if not is_dirty(end(task) if given_up else task, service):
+    over = task.status.state.terminal and settled(slot)
+    if not is_dirty(end(task) if over else task, service):
         return False
     status = service.update_status
     tried = status is not None and newest.meta.created_at >= status.started_at and not is_dirty(newest, service)
@@ -175,12 +183,26 @@ def end(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:
     return msgspec.structs.replace(task, desired_state=desired)
 
 
-def _with_reason(task: Task, nodes: Mapping[str, Node]) -> Task:
-    """The task, with the reason in its status if its node no longer meets the constraints."""
+def eviction_cause(task: Task, nodes: Mapping[str, Node]) -> EvictionCause | None:
+    """Why a task cannot stay on its node; None if it can, or if the node has left the swarm."""
     node = nodes.get(task.node_id)
-    if node is None or not _takes_part(node) or not _misplaced(task, node):
-        return task
-    return msgspec.structs.replace(task, status=msgspec.structs.replace(task.status, err=MISPLACED))
+    if node is None:
+        return None
+    if node.status.state is NodeState.DOWN:
+        return EvictionCause.NODE_DOWN
+    if node.spec.availability == "drain":
+        return EvictionCause.DRAIN
+    return EvictionCause.CONSTRAINT if _misplaced(task, node) else None
+
+
+def given_up(context: Context, task: Task) -> Task:
+    """The task, no longer wanted. It records that its node is down, or no longer meets the constraints."""
+    cause = eviction_cause(task, context.nodes)
+    if cause is EvictionCause.CONSTRAINT:
+        task = msgspec.structs.replace(task, status=msgspec.structs.replace(task.status, err=MISPLACED))
+    down = cause is EvictionCause.NODE_DOWN and task.status.state >= TaskState.ASSIGNED
+    eviction = Eviction(cause=EvictionCause.NODE_DOWN, since=context.now) if down else None
+    return msgspec.structs.replace(task, desired_state=TaskState.SHUTDOWN, eviction=eviction)
 
 
 def make_task(context: Context, slot: Slot) -> Task:
@@ -198,7 +220,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         job_iteration=service.job.iteration if service.job is not None else None,
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
-        home=_home(service, slot.newest),
+        home=_home(service, slot),
         stop_first=service.job is None and not starts_first(service),
     )
     task = _after_failures(task, slot.newest)
@@ -206,11 +228,22 @@ def make_task(context: Context, slot: Slot) -> Task:
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
 
 
-def _home(service: Service, last: Task | None) -> str:
+def _home(service: Service, slot: Slot) -> str:
     """The node to which the slot's next task returns; "" without that label, or before the first task has run."""
-    if last is None or VOLUMES not in service.spec.labels:
-        return ""
-    return last.node_id if last.status.ran_at else last.home
+    last = slot.newest
+    inherited = "" if last is None else last.node_id if homes.may_have_written(last) else last.home
+    return homes.home_of(service, slot.number, inherited)
+
+
+def _away_from_home(context: Context, task: Task) -> bool:
+    """Whether a task that has not started got its node before `shoal.volumes=stay` applied to it."""
+    if (
+        context.service.spec.labels.get(VOLUMES) != STAY
+        or not TaskState.ASSIGNED <= task.status.state <= TaskState.READY
+    ):
+        return False
+    home = homes.home_of(context.service, task.slot)
+    return home in context.nodes and home != task.node_id
 
 
 def _after_failures(task: Task, last: Task | None) -> Task:
@@ -244,14 +277,14 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
             return plan
         replace = should_restart(task, slot.tasks)
         plan.puts.append(end(task))
-    elif not fits(task, context.nodes) or update:
-        replace = update or not runs_once(task)
+    elif not fits(task, context.nodes) or update or _away_from_home(context, task):
+        replace = update or not runs_once(task) or task.status.state < TaskState.ASSIGNED or fits(task, context.nodes)
         if task is not serving:
-            plan.puts.append(end(_with_reason(task, context.nodes)))
+            plan.puts.append(given_up(context, task))
     elif task.desired_state is TaskState.READY:
         _release(context, rest, task, plan)
     plan.puts.extend(
-        end(other)
+        end(other) if other.status.state.terminal else given_up(context, other)
         for other in slot.tasks
         if other.desired_state <= TaskState.RUNNING and other is not task and other is not serving
     )

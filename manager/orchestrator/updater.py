@@ -7,15 +7,16 @@ the spec before. Source: v1.24 section 3.9, UpdateConfig, and its later addition
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
 from manager.labels import canary
-from manager.orchestrator.restart import SELF_ENDED
-from manager.orchestrator.slots import Context, Slot, is_dirty, is_outdated, settled, standing
+from manager.orchestrator.canaries import Targets
+from manager.orchestrator.restart import SELF_ENDED, lost_with_node
+from manager.orchestrator.slots import Context, Slot, is_dirty, is_outdated, replicas_of, settled, standing
 from manager.spec import updatestatus
 
 
@@ -29,8 +30,11 @@ class UpdatePlan(msgspec.Struct, frozen=True):
     """The service gets its previous spec again, with this status."""
 
 
-def plan_update(context: Context, slots: dict[str, Slot]) -> UpdatePlan:
+def plan_update(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     """The update's next step. Slots come in the order of their updates."""
+    if targets.promoted is not None:
+        return _plan_canary(targets, slots)
+    context = targets.current
     service = context.service
     status = service.update_status
     dirty = [key for key, slot in slots.items() if is_outdated(context, slot)]
@@ -41,31 +45,75 @@ def plan_update(context: Context, slots: dict[str, Slot]) -> UpdatePlan:
     if status is None:
         if not dirty:
             return UpdatePlan(frozenset(), None)
-        status = UpdateStatus(state=updatestatus.UPDATING, started_at=context.now, message="update in progress")
-    config, trial = updatestatus.rules(service), canary.limit(service)
-    strict = config if trial is None else canary.rules(config)
-    if strict.failure_action != "continue":
+        status = _begun(context)
+    config = updatestatus.rules(service)
+    if config.failure_action != "continue":
         ended = [task for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
-        failures = [task for task in ended if _counts(task, strict.monitor)]
+        failures = [task for task in ended if _counts(task, config.monitor)]
         changed = len(dirty) + sum(
             any(_made_now(context, task, status) for task in slot.tasks) for slot in slots.values()
         )
-        if failures and len(failures) > strict.max_failure_ratio * changed:
-            return _failure(context, failures[0], status, strict)
-    plan = _advance(context, slots, dirty, status, config)
-    return plan if trial is None else _held(context, slots, plan, trial)
+        if failures and len(failures) > config.max_failure_ratio * changed:
+            return _failure(context, failures[0], status, config)
+    return _advance(targets, slots, dirty, status, config)
 
 
-def _held(context: Context, slots: Mapping[str, Slot], plan: UpdatePlan, trial: int) -> UpdatePlan:
-    """The plan with no more than `trial` tasks of the new version."""
-    present = [standing(context, slot) for slot in slots.values()]
+def _begun(context: Context) -> UpdateStatus:
+    return UpdateStatus(state=updatestatus.UPDATING, started_at=context.now, message=updatestatus.IN_PROGRESS)
+
+
+def _plan_canary(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
+    """Before the promotion. The update only completes for a service that is too small to keep any old task."""
+    context, status = targets.current, targets.current.service.update_status
+    dirty = [key for key, slot in slots.items() if _lags(targets, key, slot)]
+    dirty.sort(key=targets.is_held)
+    small = _is_small(context)
+    if status is not None and status.state == updatestatus.COMPLETED and small and not dirty:
+        return UpdatePlan(frozenset(), status)
+    if status is None or status.state != updatestatus.UPDATING:
+        status = _begun(context)
+    config = updatestatus.rules(context.service)
+    failed = (task for slot in slots.values() for task in slot.tasks if _fails_canary(context, task, status))
+    if (task := next(failed, None)) is not None:
+        return _failure(context, task, status, canary.rules(config))
+    plan = _advance(targets, slots, dirty, status, config)
+    if small and plan.status is not None and plan.status.state == updatestatus.COMPLETED:
+        return plan
+    present = [standing(context, slot) for key, slot in slots.items() if not targets.is_held(key)]
     new = sum(task is not None and not is_dirty(task, context.service) for task in present)
-    may = frozenset([key for key in slots if key in plan.may_update][: max(trial - new, 0)])
-    status = plan.status
-    if status is not None and status.state == updatestatus.UPDATING and new >= trial:
-        message = canary.waiting(new, len(slots))
-        status = msgspec.structs.replace(status, message=message)
-    return UpdatePlan(may, status, plan.wake_at)
+    if new == len(targets.canaries) and not small:
+        status = msgspec.structs.replace(status, message=canary.waiting(new, len(slots)))
+    return UpdatePlan(plan.may_update, status, plan.wake_at)
+
+
+def _lags(targets: Targets, key: str, slot: Slot) -> bool:
+    """Outside the canary only unpromoted tasks are replaced. New ports and networks wait for the promotion, and so does
+    the rest of an earlier update, which may have been paused for a reason."""
+    context = targets.of(key)
+    if targets.is_held(key):
+        newer = (task for task in slot.live if task.spec_version > context.service.spec_version)
+        if all(canary.has_template(task, context.service) for task in newer):
+            return False
+    return is_outdated(context, slot)
+
+
+def _is_small(context: Context) -> bool:
+    """Whether the canary is the whole service, and has been from its start."""
+    service, status = context.service, context.service.canary
+    if status is None or status.promoted_spec is None:
+        return False
+    if service.spec.mode.on_each_node:
+        return len(context.nodes) <= status.count
+    before = replicas_of(msgspec.structs.replace(service, spec=status.promoted_spec))
+    return 0 < before <= status.count and 0 < replicas_of(service) <= status.count
+
+
+def _fails_canary(context: Context, task: Task, status: UpdateStatus) -> bool:
+    state = context.service.canary
+    if state is None or task.status.state not in SELF_ENDED or lost_with_node(task):
+        return False
+    fresh = task.desired_state <= TaskState.RUNNING or task.meta.created_at >= status.started_at
+    return fresh and task.spec_version > state.after_version and canary.has_template(task, context.service)
 
 
 def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateConfig) -> UpdatePlan:
@@ -77,7 +125,7 @@ def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateC
             state=updatestatus.ROLLBACK_PAUSED, started_at=status.started_at, message=f"{what} paused {why}"
         )
         return UpdatePlan(frozenset(), paused)
-    if config.failure_action == "rollback" and context.service.previous_spec is not None:
+    if config.failure_action == "rollback" and (canary.promoted_spec(context.service) or context.service.previous_spec):
         back = UpdateStatus(
             state=updatestatus.ROLLING_BACK, started_at=context.now, message=f"update rolled back {why}"
         )
@@ -87,13 +135,16 @@ def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateC
 
 
 def _advance(
-    context: Context, slots: dict[str, Slot], dirty: Sequence[str], status: UpdateStatus, config: UpdateConfig
+    targets: Targets, slots: dict[str, Slot], dirty: Sequence[str], status: UpdateStatus, config: UpdateConfig
 ) -> UpdatePlan:
-    busy, wake_at = 0, None
+    context, busy, wake_at = targets.current, 0, None
     proof = updatestatus.proof_ns(context.service) if updatestatus.starts_first(context.service) else 0
     watched = max(config.monitor, proof)
-    for slot in slots.values():
-        until = _busy_until(context, slot, status, config.delay if dirty else watched)
+    held_up = any(map(targets.is_held, dirty))
+    for key, slot in slots.items():
+        if targets.is_held(key) and not (held_up and _has_node(slot)):
+            continue  # the canary does not wait for tasks that were added or restarted meanwhile
+        until = _busy_until(targets.of(key), slot, status, config.delay if dirty else watched)
         if until is None or until > context.now:
             busy += 1
             wake_at = until if wake_at is None or (until is not None and until < wake_at) else wake_at
@@ -110,6 +161,10 @@ def _advance(
     # An update may interrupt an earlier update. Slots that are starting serve nobody yet, so they are replaced first.
     order = sorted(dirty, key=lambda key: not _starting(slots[key]))
     return UpdatePlan(frozenset(order[:remaining]), status, wake_at)
+
+
+def _has_node(slot: Slot) -> bool:
+    return slot.wanted is not None and slot.wanted.status.state >= TaskState.ASSIGNED
 
 
 def _starting(slot: Slot) -> bool:
@@ -145,5 +200,5 @@ def _counts(ended: Task, monitor: int) -> bool:
 
 def _ended(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:
     """The slot's first task of the new spec with an end of its own since the update began."""
-    ended = (task for task in slot.tasks if task.status.state in SELF_ENDED)
+    ended = (task for task in slot.tasks if task.status.state in SELF_ENDED and not lost_with_node(task))
     return next((task for task in ended if _made_now(context, task, status)), None)

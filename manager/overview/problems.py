@@ -13,11 +13,13 @@ import msgspec
 from cryptography import x509
 
 from api.types.mountsharing import start_first_warning
-from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
+from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
+from manager.cron import schedule as cron
+from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import WAITING
 from manager.orchestrator.progress import progress
@@ -37,6 +39,11 @@ REJOINED_NS: Final = 60 * 60 * NS
 RENEWAL_SHARE: Final = 0.15
 """Certificates are renewed long before so little of their life is left."""
 PAUSED: Final = {updatestatus.PAUSED: "update paused", updatestatus.ROLLBACK_PAUSED: "rollback paused"}
+_LEAVES: Final = {
+    EvictionCause.DRAIN: "its node is drained",
+    EvictionCause.CONSTRAINT: "its node no longer meets the constraints",
+    EvictionCause.REBALANCE: "it is being moved",
+}
 
 
 class Split(msgspec.Struct, frozen=True):
@@ -248,6 +255,18 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.hint for x in late if x.hint])
         )
         yield problem("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(hints))
+    for (node_id, cause), held in _held_evictions(tasks, now).items():
+        first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
+        what = f"The drain of {node} waits" if cause is EvictionCause.DRAIN else f"A move away from {node} waits"
+        yield problem(
+            "tasks",
+            f"{what} for {name}",
+            f"{first.reason}; the wait ends in {span(max(first.deadline - now, 0))}",
+            f"make room for {name} on another node, or end the wait: "
+            f"docker service update -d --label-add {DRAIN_TIMEOUT}=0s {name}",
+        )
+    if error := cron.error_of(service.spec.labels):
+        yield problem("tasks", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
     for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
         old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
         yield problem(
@@ -262,17 +281,37 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem("volumes", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
 
 
+def _is_leaving(task: Task) -> bool:
+    return task.eviction is not None and task.wanted
+
+
+def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, EvictionCause], list[Eviction]]:
+    """By node and cause: those that take longer than the start of a replacement should."""
+    starting = any(task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING for task in tasks)
+    found: dict[tuple[str, EvictionCause], list[Eviction]] = {}
+    for task in filter(_is_leaving, tasks):
+        assert task.eviction is not None
+        if now - task.eviction.since > (3 * TOLERANCE_NS if starting else TOLERANCE_NS // 4):
+            found.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
+    return found
+
+
 def _name_of(view: View, node_id: str) -> str:
     node = view.get(Node, node_id)
     return _name(node) if node is not None else node_id
 
 
 def with_reason(view: View, task: Task, now: int) -> Task:
-    """The task as clients see it: while its predecessors fail again and again, the task says so in `status.err`.
+    """The task as clients see it: while its predecessors fail again and again, or it waits to leave its node, the
+    task says so in `status.err`.
 
     `docker service ps` shows this field as ERROR. An error of the task's own stays: clients compare these texts.
     """
-    status = task.status
+    status, eviction = task.status, task.eviction
+    if eviction is not None and eviction.reason and task.desired_state <= TaskState.RUNNING and not status.err:
+        left = f"; it stops within {span(max(eviction.deadline - now, 0))}" if eviction.deadline else ""
+        reason = eviction.reason if task.unreachable else f"{_LEAVES[eviction.cause]}, but {eviction.reason}{left}"
+        return msgspec.structs.replace(task, status=msgspec.structs.replace(status, message=reason, err=reason))
     again = task.failures > 1 and task.desired_state <= TaskState.RUNNING and not status.state.terminal
     if not again or status.err or now - task.failing_since <= TOLERANCE_NS:
         return task
@@ -287,6 +326,8 @@ def is_sound(view: View, service: Service) -> bool:
     tasks = view.tasks_of_service(service.id)
     paused = service.update_status is not None and service.update_status.state in PAUSED
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
+        return False
+    if cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False
     return not paused and not waiting(tasks) and not any(_runs_again(task) for task in tasks)
 

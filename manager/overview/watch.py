@@ -17,9 +17,11 @@ import msgspec
 from api.errors import Unavailable
 from api.types.objects import Node, Service, Task
 from api.types.overview import OverviewMessage, Problem
+from api.types.servicestatus import ServiceReport
 from manager.operations import Usages
 from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Observations, Split, is_sound, judge, of_service, with_reason
+from manager.overview.status import report
 from manager.overview.summaries import (
     changed,
     is_shown,
@@ -155,6 +157,11 @@ class OverviewWatch:
     async def judge(self) -> list[Problem]:
         """As `problems`, with the usage of hosts from the leader."""
         return self.problems(await self._node_health.usages())
+
+    def reports(self, services: Iterable[Service]) -> list[ServiceReport]:
+        """See `manager.overview.status.report`."""
+        view, now = self._store.view(), self._store.clock.now_ns()
+        return [report(view, service, now) for service in services]
 
     def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
         """See `manager.overview.problems.with_reason`."""

@@ -8,9 +8,10 @@ from functools import partial
 
 import msgspec
 
-from api.types.objects import Node, Task, TaskState
+from api.types.objects import Node, Service, Task, TaskState
 from api.wire import publishing
 from manager.labels import dependson
+from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -33,7 +34,7 @@ class Scheduler:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        async with self._store.watch(("tasks", "nodes")) as watch:
+        async with self._store.watch(("tasks", "nodes", "services")) as watch:
             await self.schedule()
             while True:
                 batch = await watch.next()
@@ -59,11 +60,17 @@ class Scheduler:
         if not pending:
             self._held = False
             return []
+        pending = [_current(view, task) for task in pending]
         waits = [(task, dependson.hindrance(view, task)) for task in pending]
         held = [Decision(task, "", reason) for task, reason in waits if reason]
         self._held = bool(held)
         free = [task for task, reason in waits if not reason]
         return held + decide(free, nodes.values(), view.all(Task), self._store.clock.now_ns())
+
+
+def _current(view: View, task: Task) -> Task:
+    service = view.get(Service, task.service_id)
+    return task if service is None else following(task, service)
 
 
 def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
@@ -83,6 +90,8 @@ def _stands(decision: Decision, view: View, nodes: Mapping[str, Node]) -> bool:
     task = view.get(Task, decision.task.id)
     if task is None or task.meta.version != decision.task.meta.version:
         return False
+    if msgspec.structs.replace(decision.task, generic_resources=task.generic_resources) != _current(view, task):
+        return False  # its service has changed
     return not decision.node_id or _same(nodes[decision.node_id], view.get(Node, decision.node_id))
 
 
@@ -110,7 +119,7 @@ def _decided(decision: Decision, node: Node | None, now: int) -> Task | None:
 
 def _matters(change: Change) -> bool:
     """Whether a change can make a pending task fit: anything but a task's own progress."""
-    if change.table == "nodes" or change.new is None:
+    if change.table != "tasks" or change.new is None:
         return True
     task: Task = change.new
     return (

@@ -16,6 +16,7 @@ COMPLETED: Final = "completed"
 ROLLING_BACK: Final = "rollback_started"
 ROLLBACK_PAUSED: Final = "rollback_paused"
 ROLLED_BACK: Final = "rollback_completed"
+IN_PROGRESS: Final = "update in progress"
 
 PROOF_MIN_NS: Final = NS
 PROOF_MAX_NS: Final = 60 * NS

@@ -84,6 +84,13 @@ class Rows:
     def delete(self, item_id: str) -> None:
         self._unindex(self.by_id.pop(item_id, None))
 
+    def copy(self) -> Rows:
+        """Shares the objects, which are frozen."""
+        rows = Rows(self.table)
+        rows.by_id = dict(self.by_id)
+        rows._indexes = {name: {k: dict(ids) for k, ids in index.items()} for name, index in self._indexes.items()}
+        return rows
+
     def find(self, index: str, key: str) -> Iterator[Any]:
         return (self.by_id[item_id] for item_id in list(self._indexes[index].get(key, ())))
 

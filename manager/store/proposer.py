@@ -41,7 +41,7 @@ class MemoryApplied(msgspec.Struct, frozen=True):
 
 
 class MemoryProposer:
-    """A forgetful log with a single member: for tests of loops, which need no Raft."""
+    """A forgetful log with a single member: for copies of the store and tests of loops, which need no Raft."""
 
     def __init__(self) -> None:
         self.apply: Callable[[int, bytes], Any] | None = None

@@ -12,11 +12,14 @@ import asyncio
 from collections.abc import Callable, Collection
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from api import errors
+from api.types.objects import Service
 from base.clock import Clock
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
 from manager.store.pending import PendingView
-from manager.store.proposer import Applied, Proposer
+from manager.store.proposer import Applied, MemoryProposer, Proposer
 from manager.store.tables import TABLE_OF, StoreObject, encode
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -51,7 +54,15 @@ class Batch:
     def put(self, item: StoreObject) -> None:
         """Create or replace. The object's `meta.version` is the read version: 0 for a new object."""
         table = TABLE_OF[type(item)].name
+        if isinstance(item, Service) and item.spec_unchanged_since:
+            old = self.view.get(Service, item.id)
+            if old is None or old.spec != item.spec:
+                item = replace(item, spec_unchanged_since=0)
         self._add(Action(table=table, id=item.id, base=item.meta.version, data=encode(item)), item)
+
+    def put_state(self, service: Service) -> None:
+        """Write what a loop has recorded about a service, without making clients' updates fail as out of sequence."""
+        self.put(replace(service, spec_unchanged_since=service.spec_unchanged_since or service.meta.version))
 
     def delete(self, item: StoreObject) -> None:
         self._add(Action(table=TABLE_OF[type(item)].name, id=item.id, base=item.meta.version), None)
@@ -80,6 +91,16 @@ class Store:
     def bind(self, proposer: Proposer) -> None:
         """Say where transactions go; the log needs the store first, and the store the log."""
         self._proposer = proposer
+
+    def copy(self) -> Store:
+        """A store with the state applied here, whose transactions go to no log."""
+        store, proposer = Store(self._clock), MemoryProposer()
+        store._memory.rows = {name: rows.copy() for name, rows in self._memory.rows.items()}
+        store._memory.index, store._memory.time = self._memory.index, self._memory.time
+        store._pending_view.clear()
+        proposer.apply, proposer.index = store.apply, self._memory.index
+        store.bind(proposer)
+        return store
 
     # --- the state machine's side -------------------------------------------------------------------------------
 

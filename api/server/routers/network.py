@@ -58,6 +58,17 @@ class NetworkMembers(Protocol):
     async def disconnect_network(self, ref: str, network: str, *, force: bool) -> None: ...
 
 
+def checked_create(request: web.Request, given: NetworkCreate) -> NetworkCreate:
+    """The body of a creation as the request's API version means it. Raises InvalidArgument."""
+    body = settle_network(given)
+    if version_of(request) >= (1, 44):
+        body.check_duplicate = True
+    if request[VERSION] is not None and version_of(request) >= (1, 25):
+        check_name(body.name)
+        check_ipam(body.ipam, ipv6=bool(body.enable_ipv6))
+    return body
+
+
 def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
     """The six endpoints. `ref` is a network's id, name, or unique id prefix."""
 
@@ -69,12 +80,7 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
         return reply(request, [_shown(request, network) for network in found])
 
     async def create(request: web.Request) -> web.StreamResponse:
-        body = settle_network(await read_json(request, NetworkCreate))
-        if version_of(request) >= (1, 44):
-            body.check_duplicate = True
-        if request[VERSION] is not None and version_of(request) >= (1, 25):
-            check_name(body.name)
-            check_ipam(body.ipam, ipv6=bool(body.enable_ipv6))
+        body = checked_create(request, await read_json(request, NetworkCreate))
         return reply(request, await backend.create(body), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
-from api.server.http import Route, raw_stream, reply
+from api.server.http import Route, raw_stream, reply, text
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -23,4 +23,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def problems(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.control().problems())
 
-    return [Route("GET", "/swarm/picture", overview), Route("GET", "/swarm/troubles", problems)]
+    async def status(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.control().service_reports(text(request, "service")))
+
+    return [
+        Route("GET", "/swarm/picture", overview),
+        Route("GET", "/swarm/troubles", problems),
+        Route("GET", "/swarm/status", status),
+    ]

@@ -7,7 +7,7 @@ import logging
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.backends import ClusterBackend
+from api.server.backends import ClusterBackend, ControlBackend
 from api.server.convert.swarm import service_view
 from api.server.http import Route, empty, filters, flag, is_first, read_json, reply, text, version_of
 from api.server.queries import boolean, required_version
@@ -36,9 +36,8 @@ def _auth(request: web.Request) -> str:
         return ""
 
 
-def _warnings(spec: ServiceSpec) -> list[str] | None:
-    warning = start_first_warning(spec)
-    return [warning] if warning else None
+def warnings_of(control: ControlBackend, spec: ServiceSpec) -> list[str] | None:
+    return [*filter(None, [start_first_warning(spec)]), *control.warnings(spec)] or None
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -56,7 +55,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
         control = backend.control()
         spec = await read_json(request, ServiceSpec)
         service_id = await control.create_service(spec, _auth(request))
-        return reply(request, ServiceCreated(id=service_id, warnings=_warnings(spec)), status=201)
+        return reply(request, ServiceCreated(id=service_id, warnings=warnings_of(control, spec)), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -94,7 +93,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
                 raise InvalidArgument("service does not have a previous spec")
         await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):
-            return reply(request, ServiceUpdated(warnings=None if back else _warnings(spec)))
+            return reply(request, ServiceUpdated(warnings=None if back else warnings_of(control, spec)))
+        return empty(200)
+
+    async def promote(request: web.Request) -> web.StreamResponse:
+        await backend.control().promote_service(request.match_info["id"])
         return empty(200)
 
     return [
@@ -103,4 +106,5 @@ def routes(backend: ClusterBackend) -> list[Route]:
         Route("GET", "/services/{id}", inspect),
         Route("DELETE", "/services/{id}", remove),
         Route("POST", "/services/{id}/update", update),
+        Route("POST", "/services/{id}/promote", promote),
     ]

@@ -38,6 +38,7 @@ WEB_PORT, PROXIED_PORT, IPV6_PORT = 8099, 8098, 8097
 NEWER_FEATURES = {
     1: [("service", "create", "-d", "--init", *ECHO_SERVER), ("network", "create", "-d", "overlay", "--ipv6", "six")],
     2: [("service", "create", "-d", "--label", "shoal.after=web", *ECHO_SERVER)],
+    3: [("service", "create", "-d", "--label", "shoal.min-available=1", *ECHO_SERVER)],
 }
 """Commands by the feature level that they need."""
 

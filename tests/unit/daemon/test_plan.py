@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from api.types.servicestatus import PlannedResult
 from api.types.swarm import ContainerSpec, ReplicatedService, ServiceMode, ServiceSpec, TaskSpec
-from daemon.commands.plan import _spec, compared
+from daemon.commands.dryrun import Change
+from daemon.commands.plan import compared, lines
 from manager.controlapi.validate import service_spec
 
 
@@ -14,25 +16,23 @@ def a_spec(*env: str, replicas: int = 1) -> ServiceSpec:
 
 
 def test_an_update_is_reported_field_by_field() -> None:
-    assert list(compared(a_spec("A=1"), a_spec("A=1"))) == []
-    assert list(compared(a_spec("A=1"), a_spec("A=2"))) == [
+    assert list(compared(a_spec("A=1"), a_spec("A=1"), "")) == []
+    assert list(compared(a_spec("A=1"), a_spec("A=2"), "its tasks would be replaced")) == [
         "service web would change; its tasks would be replaced",
         '    TaskTemplate.ContainerSpec.Env: ["A=1"] -> ["A=2"]',
     ]
-    assert list(compared(a_spec(), a_spec(replicas=3))) == [
+    assert list(compared(a_spec(replicas=0), a_spec(replicas=3), "")) == [
         "service web would change; its tasks stay",
-        "    Mode.Replicated.Replicas: 1 -> 3",
+        "    Mode.Replicated.Replicas: 0 -> 3",
     ]
 
 
 def test_long_values_are_cut() -> None:
-    assert "…" in list(compared(a_spec(), a_spec("A=" + "x" * 500)))[1]
+    assert "…" in list(compared(a_spec(), a_spec("A=" + "x" * 500), ""))[1]
 
 
-def test_a_stack_without_a_number_leaves_a_scaled_service_as_it_is() -> None:
-    labels = {"shoal.scale": "2-10 cpu=60%"}
-    body = {"Name": "web", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
-    now = _spec(body | {"Mode": {"Replicated": {"Replicas": 7}}}, {})
-    assert list(compared(now, _spec(body | {"Mode": {"Replicated": {}}}, {}, now))) == []
-    (_, change) = compared(now, _spec(body | {"Mode": {"Replicated": {"Replicas": 3}}}, {}, now))
-    assert change == "    Mode.Replicated.Replicas: 7 -> 3"
+def test_a_refusal_names_its_object() -> None:
+    changes = [Change("update", "configs", "id1", {}), Change("update", "secrets", "id2", {})]
+    results = [PlannedResult(name="app", error="only updates to Labels are allowed"), PlannedResult(name="key")]
+    (line,) = lines(changes, results)
+    assert line.startswith("config app cannot be updated: only updates to Labels are allowed. Its data cannot change")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
-from manager.labels.canary import check_canary, is_promotion
+from manager.labels.canary import check_canary
 from tests.support.orchestrator import plan, replaced
 from tests.unit.manager import make
 
@@ -46,8 +46,9 @@ def test_an_update_stops_after_the_canary_until_it_is_promoted() -> None:
 
 def test_an_update_of_no_more_tasks_than_the_canary_completes() -> None:
     service, _ = updated()
-    spec = replace(service.spec, mode=make.service(1).spec.mode)
-    found = plan(replace(service, spec=spec), [on_trial(service)])
+    assert service.previous_spec is not None
+    spec, previous = (replace(each, mode=make.service(1).spec.mode) for each in (service.spec, service.previous_spec))
+    found = plan(replace(service, spec=spec, previous_spec=previous), [on_trial(service)])
     assert found.service is not None
     assert found.service.update_status is not None
     assert found.service.update_status.state == "completed"
@@ -61,14 +62,6 @@ def test_a_canary_that_fails_brings_the_old_version_back_however_late() -> None:
     assert found.service.update_status is not None
     assert found.service.update_status.state == "rollback_started"
     assert found.service.spec.task_template.container_spec.image == "busybox"
-
-
-def test_a_promotion_keeps_the_version_to_go_back_to() -> None:
-    service, _ = updated()
-    promoted, _ = updated(shoal_promote="yes")
-    assert is_promotion(service.spec, promoted.spec)
-    assert not is_promotion(service.spec, service.spec)
-    assert not is_promotion(make.service(4).spec, promoted.spec)
 
 
 @pytest.mark.parametrize("text", ["0", "10%", ""])

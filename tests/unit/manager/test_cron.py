@@ -11,11 +11,11 @@ import msgspec
 import pytest
 
 from api.errors import InvalidArgument
-from api.types.objects import Meta, Service, Task, TaskState
+from api.types.objects import Service
 from api.types.swarm import ReplicatedJob, ReplicatedService, RestartPolicy, ServiceMode, ServiceSpec
 from base.clock import NS
 from manager.controlapi.validate import service_spec as validated
-from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, CronSchedule, cron_schedule, is_due
+from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, CronSchedule, cron_schedule, error_of
 from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
@@ -71,56 +71,55 @@ def test_times_are_those_of_the_zone_also_when_clocks_change() -> None:
 
 def test_labels_of_swarm_cronjob_are_understood() -> None:
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "*/5 * * * *"}
-    late = CronSchedule("*/5 * * * *", overlap="replace", delay=10 * NS)
+    late = CronSchedule("*/5 * * * *", overlap="replace", replicas=1, delay=10 * NS)
     assert cron_schedule(labels) == late
     more = {"swarm.cronjob.skip-running": "true", "swarm.cronjob.replicas": "3"}
     assert cron_schedule(labels | more) == CronSchedule("*/5 * * * *", overlap="skip", replicas=3, delay=10 * NS)
     assert cron_schedule(labels | {"swarm.cronjob.enable": "false"}) is None
 
 
-DUE = at("2026-12-20T03:00")
-
-
-def task(created: int, ended: int | None = None) -> Task:
-    state = TaskState.RUNNING if ended is None else TaskState.COMPLETE
-    made = make.task(make.service(), state=state, created=(DUE + created * NS) / NS)
-    if ended is None:
-        return made
-    return msgspec.structs.replace(made, status=msgspec.structs.replace(made.status, timestamp=DUE + ended * NS))
+def cronjob(text: str) -> dict[str, str]:
+    return {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": text}
 
 
 @pytest.mark.parametrize(
-    ("overlap", "tasks", "due"),
+    ("text", "following"),
     [
-        ("skip", [], True),
-        ("skip", [task(-600, -300)], True),
-        ("skip", [task(-600)], False),
-        ("skip", [task(-600, 5)], False),  # the run was skipped at its time, and does not come later
-        ("queue", [task(-600)], False),
-        ("queue", [task(-600, 5)], True),
-        ("replace", [task(-600)], True),
+        ("CRON_TZ=Asia/Tokyo 0 3 * * *", "2026-12-20T18:00"),
+        ("TZ=Asia/Tokyo @daily", "2026-12-20T15:00"),
+        ("@every 30s", "2026-12-20T03:00:30"),
+        ("@every 1h30m", "2026-12-20T04:30"),
+        ("0 * * * * ?", "2026-12-20T03:01"),
+        ("0 4 ? * *", "2026-12-20T04:00"),
     ],
 )
-def test_a_run_that_meets_the_last_one(overlap: str, tasks: list[Task], due: bool) -> None:
-    assert is_due(CronSchedule("0 3 * * *", overlap=overlap), make.service(), tasks, DUE + 10 * NS) is due
+def test_all_forms_of_swarm_cronjob_name_their_times(text: str, following: str) -> None:
+    table = cron_schedule(cronjob(text))
+    assert table is not None
+    assert table.next(at("2026-12-20T03:00")) == at(following)
+    assert table.latest(at(following) + NS) == table.latest(at(following)) == at(following)
 
 
-def test_a_missed_run_comes_once_and_late_or_never() -> None:
-    meta = msgspec.structs.replace(make.service().meta, updated_at=DUE - 3 * 24 * 3600 * NS)
-    service, later = make.service(meta=meta), DUE + 3600 * NS
-    assert is_due(CronSchedule("0 3 * * *"), service, [], later)
-    assert not is_due(CronSchedule("0 3 * * *", missed="skip"), service, [], later)
-    done = msgspec.structs.replace(service, meta=msgspec.structs.replace(meta, updated_at=later))
-    assert not is_due(CronSchedule("0 3 * * *"), done, [], later + 3600 * NS)
+@pytest.mark.parametrize("text", ["", "@every", "@every 0s", "@every soon", "CRON_TZ=Nowhere/Land * * * * *", "TZ="])
+def test_a_schedule_of_swarm_cronjob_that_names_no_time_is_reported(text: str) -> None:
+    assert error_of(cronjob(text)).startswith("label swarm.cronjob.schedule: ")
 
 
-def test_a_run_that_swarm_cronjob_has_begun_is_not_begun_again() -> None:
-    late = CronSchedule("0 3 * * *", delay=10 * NS)
-    service = make.service(meta=Meta(updated_at=DUE - 3600 * NS))
-    assert not is_due(late, service, [], DUE + 9 * NS)
-    assert (is_due(late, service, [], DUE + 10 * NS), late.wake_at(DUE + NS)) == (True, DUE + 10 * NS)
-    begun = make.service(meta=Meta(updated_at=DUE + NS))
-    assert not is_due(late, begun, [], DUE + 10 * NS)
+@pytest.mark.parametrize(("times", "step_min"), [("*/15 * * * *", 15), ("@hourly", 60)])
+def test_frequent_times_go_on_in_the_hour_that_repeats(times: str, step_min: int) -> None:
+    table = cron_schedule({SCHEDULE: times, ZONE: "Europe/Berlin"})
+    assert table is not None
+    start, step = at("2026-10-24T23:00"), step_min * 60 * NS
+    for time in range(start, start + 4 * 3600 * NS, step):
+        assert (table.latest(time), table.latest(time + step - NS), table.next(time)) == (time, time, time + step)
+
+
+def test_a_fixed_time_in_the_hour_that_repeats_is_due_once() -> None:
+    table = cron_schedule({SCHEDULE: "30 2 * * *", ZONE: "Europe/Berlin"})
+    assert table is not None
+    first = at("2026-10-25T00:30")
+    for now in range(first, first + 3 * 3600 * NS, 600 * NS):
+        assert (table.latest(now), table.next(now)) == (first, at("2026-10-26T01:30"))
 
 
 async def test_each_time_begins_one_run_of_a_job(tmp_path: Path) -> None:

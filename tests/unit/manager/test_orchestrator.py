@@ -180,8 +180,8 @@ def test_tasks_leave_a_node_that_is_down_or_drained(bad: Node) -> None:
     service = make.service()
     running = make.task(service, 1, on="n1")
     found = plan(service, [running], bad, make.node("n2"))
-    desired = "running" if bad.status.state is NodeState.DOWN else "ready"
-    assert summary(found) == [[(running.id, 1, "shutdown"), ("new", 1, desired)]]
+    until_replaced = "running" if bad.status.state is NodeState.DOWN else "shutdown"
+    assert summary(found) == [[(running.id, 1, until_replaced), ("new", 1, "ready")]]
 
 
 def test_a_paused_node_keeps_its_tasks() -> None:
@@ -231,14 +231,15 @@ def test_tasks_of_a_removed_node_are_orphaned_and_replaced() -> None:
     "nodes", [[make.node("n1", availability="drain")], [make.node("n1", state=NodeState.DOWN)], []]
 )
 def test_a_task_without_restarts_is_not_begun_again_elsewhere(nodes: list[Node]) -> None:
-    """Also not after its node is back."""
+    """Also not after its node is back. On a node that was only down, it keeps running."""
     service = make.service(task=make.template(restart=RestartPolicy(condition="none")))
     tasks = {task.id: task for task in [make.task(service, 1, on="n1")]}
     for present in (nodes, nodes, [make.node("n1")]):
         found = plan(service, list(tasks.values()), *present, make.node("n2"))
         tasks |= {put.id: put for group in found.groups for put in group}
     (task,) = tasks.values()
-    assert task.desired_state is S.SHUTDOWN
+    was_down = any(node.status.state is NodeState.DOWN for node in nodes)
+    assert task.desired_state is (S.RUNNING if was_down else S.SHUTDOWN)
 
 
 def test_a_node_that_is_down_for_a_day_has_lost_its_tasks() -> None:

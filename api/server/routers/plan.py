@@ -1,0 +1,110 @@
+"""`POST /swarm/plan`: what a series of requests would do, found by making them on a copy of the swarm's state."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol, TypeVar
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, ShoalError
+from api.server.backends import ClusterBackend, ControlBackend
+from api.server.http import Route, decode_json, read_json, reply
+from api.server.routers.network import checked_create
+from api.server.routers.service import warnings_of
+from api.types.network import NetworkCreate
+from api.types.secret import DependencySpec, Kind, SecretBody
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
+from api.types.swarm import ServiceSpec
+
+T = TypeVar("T")
+_DEPENDENCIES: Mapping[str, Kind] = {"secrets": "secret", "configs": "config"}
+
+
+class NetworkPlanner(Protocol):
+    async def try_create(self, body: NetworkCreate, sandbox: ControlBackend) -> None:
+        """Raises what a creation would raise. Only the sandbox is changed."""
+        ...
+
+
+def routes(backend: ClusterBackend, networks: NetworkPlanner) -> list[Route]:
+    """The routes of this area."""
+
+    async def plan(request: web.Request) -> web.StreamResponse:
+        control = backend.control()
+        changes = (await read_json(request, PlanRequest)).changes
+        planner = _Planner(request, await control.sandbox(), networks)
+        return reply(request, [await planner.result(change) for change in changes])
+
+    return [Route("POST", "/swarm/plan", plan)]
+
+
+class _Planner:
+    def __init__(self, request: web.Request, sandbox: ControlBackend, networks: NetworkPlanner) -> None:
+        self._request, self._sandbox, self._networks = request, sandbox, networks
+        self._ids: dict[str, str] = {}
+        """The IDs of new secrets and configs in the sandbox, by the client's IDs."""
+
+    async def result(self, change: PlannedChange) -> PlannedResult:
+        """A refused change leaves the sandbox as it was, so the later ones are still checked."""
+        result = PlannedResult(name=str(change.body.get("Name") or change.ref))
+        try:
+            if change.verb not in ("create", "update", "remove"):
+                raise InvalidArgument(f"cannot plan the verb {change.verb!r}: use create, update or remove")
+            if change.kind == "services":
+                await self._service(change, result)
+            elif change.kind in _DEPENDENCIES:
+                await self._dependency(_DEPENDENCIES[change.kind], change, result)
+            elif change.kind == "networks" and change.verb == "create":
+                body = checked_create(self._request, self._body(change, NetworkCreate))
+                await self._networks.try_create(body, self._sandbox)
+            elif change.kind == "networks" and change.verb == "remove":
+                await self._sandbox.remove_network(change.ref)
+            else:
+                raise InvalidArgument(f"cannot plan to {change.verb} {change.kind!r}")
+        except ShoalError as error:
+            result.error = error.message
+        return result
+
+    def _body(self, change: PlannedChange, kind: type[T]) -> T:
+        return decode_json(self._request, msgspec.json.encode(change.body), kind)
+
+    async def _service(self, change: PlannedChange, result: PlannedResult) -> None:
+        sandbox = self._sandbox
+        if change.verb == "remove":
+            result.name = (await sandbox.get_service(change.ref)).spec.name
+            await sandbox.remove_service(change.ref)
+            return
+        spec = self._with_ids(self._body(change, ServiceSpec))
+        if change.verb == "create":
+            await sandbox.create_service(spec)
+        else:
+            before = await sandbox.get_service(change.ref)
+            await sandbox.update_service(change.ref, spec, before.meta.version)
+            after = await sandbox.get_service(change.ref)
+            result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
+        result.warnings = warnings_of(sandbox, spec) or []
+
+    async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:
+        sandbox = self._sandbox
+        if change.verb == "remove":
+            await sandbox.remove_dependency(kind, change.ref)
+            return
+        spec = self._body(change, SecretBody if kind == "secret" else DependencySpec)
+        if change.verb == "create":
+            self._ids[change.ref] = await sandbox.create_dependency(kind, spec)
+            return
+        before = await sandbox.get_dependency(kind, change.ref)
+        await sandbox.update_dependency(kind, change.ref, spec, before.meta.version)
+        result.labels_change = before.spec.labels != spec.labels
+
+    def _with_ids(self, spec: ServiceSpec) -> ServiceSpec:
+        container, ids = spec.task_template.container_spec, self._ids
+        container = replace(
+            container,
+            secrets=[replace(each, secret_id=ids.get(each.secret_id, each.secret_id)) for each in container.secrets],
+            configs=[replace(each, config_id=ids.get(each.config_id, each.config_id)) for each in container.configs],
+        )
+        return replace(spec, task_template=replace(spec.task_template, container_spec=container))

@@ -1,0 +1,136 @@
+"""The responses of `GET /swarm/status` and `POST /swarm/plan` (docs/endpoints.md). Times are RFC 3339, or empty."""
+
+from __future__ import annotations
+
+import msgspec
+
+from api.types.base import Api
+from api.types.overview import Problem
+from api.types.swarm import ServiceSpec
+
+
+class RolloutReport(Api, kw_only=True):
+    """The current or last update."""
+
+    state: str
+    message: str
+    started_at: str
+    updated_tasks: int
+    """Running tasks with the current spec."""
+
+
+class CanaryReport(Api, kw_only=True):
+    waiting: bool
+    """Whether the current spec waits for its promotion."""
+    count: int
+    running_tasks: int
+    """Of the unpromoted spec."""
+    image: str
+    promoted_image: str
+
+
+class RunReport(Api, kw_only=True):
+    scheduled_at: str
+    """Empty if a user started the run."""
+    started_at: str
+    finished_at: str
+    completed_tasks: int
+    failed_tasks: int
+
+
+class ScheduleReport(Api, kw_only=True):
+    times: str
+    zone: str
+    overlap: str
+    next_run: str
+    last_run: RunReport | None
+    queued: str
+    last_skipped: str
+    note: str
+    """Why the swarm starts no runs."""
+
+
+class ScalingReport(Api, kw_only=True):
+    min: int
+    max: int
+    targets: dict[str, int]
+    """Percent, by resource."""
+    paused: bool
+    last_change: str
+    last_reason: str
+
+
+class HomeReport(Api, kw_only=True):
+    slot: int
+    node_id: str
+    node: str
+    node_state: str
+    """`ready`, `down`, `drain`, `pause` or `removed`."""
+    scaled_away: bool
+
+
+class VolumesReport(Api, kw_only=True):
+    policy: str
+    """The value of `shoal.volumes`; empty: tasks do not return to their home nodes."""
+    homes: list[HomeReport]
+
+
+class WaitReport(Api, kw_only=True):
+    """A task that should run and does not, or should leave its node and has not."""
+
+    task_id: str
+    slot: int
+    node: str
+    since: str
+    reason: str
+    hint: str = ""
+    cause: str = ""
+    """Why the task has to leave: `drain`, `constraint`, `rebalance` or `node-down`."""
+    deadline: str = ""
+
+
+class ServiceReport(Api, kw_only=True):
+    """A section is None if the service does not use the feature."""
+
+    id: str
+    name: str
+    mode: str
+    running_tasks: int
+    desired_tasks: int
+    rollout: RolloutReport | None
+    canary: CanaryReport | None
+    schedule: ScheduleReport | None
+    scaling: ScalingReport | None
+    volumes: VolumesReport | None
+    waiting: list[WaitReport]
+    leaving: list[WaitReport]
+    problems: list[Problem]
+
+
+class PlannedChange(Api, kw_only=True):
+    """A request that a client intends to make."""
+
+    verb: str
+    """`create`, `update` or `remove`."""
+    kind: str
+    """`services`, `networks`, `secrets` or `configs`."""
+    ref: str = ""
+    """The object's ID or name. For `create`: an ID by which later changes may refer to the new secret or config."""
+    body: dict[str, object] = msgspec.field(default_factory=dict)
+
+
+class PlanRequest(Api, kw_only=True):
+    changes: list[PlannedChange] = []
+
+
+class PlannedResult(Api, kw_only=True):
+    name: str = ""
+    error: str = ""
+    """Why the request would be refused."""
+    warnings: list[str] = []
+    before: ServiceSpec | None = None
+    after: ServiceSpec | None = None
+    effect: str = ""
+    """What an update of a service would do to its tasks; empty: nothing."""
+    labels_change: bool = False
+    """For an update of a secret or config."""

@@ -1,0 +1,58 @@
+"""How many tasks keep serving while nodes are drained (`shoal.min-available`), and for how long a drain waits. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from api.errors import InvalidArgument
+from api.types.swarm import ServiceSpec
+from base.clock import NS, parse_duration
+from base.text import whole
+from manager.cron import schedule as cron
+
+MIN_AVAILABLE: Final = "shoal.min-available"
+"""On a service: a drain, a constraint or rebalancing stops no task if fewer than this many would serve."""
+DRAIN_TIMEOUT: Final = "shoal.drain-timeout"
+"""On a service: how long a task that has to leave its node may keep running there."""
+DEFAULT_TIMEOUT_NS: Final = 5 * 60 * NS
+TIMEOUT_MAX_NS: Final = 7 * 24 * 3600 * NS
+
+
+def check_min_available(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for anything but a whole number, and for a service whose tasks run to their end."""
+    text = spec.labels.get(MIN_AVAILABLE)
+    if text is None:
+        return
+    if whole(text) is None:
+        raise InvalidArgument(f"label {MIN_AVAILABLE}: {text!r} is not a number of tasks. Example: {MIN_AVAILABLE}=2")
+    if spec.mode.is_job or cron.SCHEDULE in spec.labels:
+        raise InvalidArgument(
+            f"label {MIN_AVAILABLE}: jobs and scheduled services have no tasks that keep serving. Remove the label"
+        )
+
+
+def check_drain_timeout(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for anything but a duration of up to a week."""
+    text = spec.labels.get(DRAIN_TIMEOUT)
+    if text is not None and _duration(text) is None:
+        raise InvalidArgument(
+            f"label {DRAIN_TIMEOUT}: {text!r} is not a duration from 0s to 168h. Example: {DRAIN_TIMEOUT}=10m"
+        )
+
+
+def min_available(labels: Mapping[str, str]) -> int:
+    return whole(labels.get(MIN_AVAILABLE, "")) or 0
+
+
+def drain_timeout_ns(labels: Mapping[str, str]) -> int:
+    timeout = _duration(labels.get(DRAIN_TIMEOUT, ""))
+    return DEFAULT_TIMEOUT_NS if timeout is None else timeout
+
+
+def _duration(text: str) -> int | None:
+    try:
+        value = parse_duration(text)
+    except (ValueError, OverflowError):
+        return None
+    return value if 0 <= value <= TIMEOUT_MAX_NS else None

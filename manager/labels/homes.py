@@ -1,0 +1,93 @@
+"""The home node of each slot: where its tasks have left their local volumes (`shoal.volumes`). Pure.
+
+`Service.slots` outlives the tasks, so a slot that is scaled away and back returns to its node. Homes are recorded for
+every service with local volumes, so that the label also works when it is added later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import count
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.mountsharing import is_local_volume
+from api.types.objects import Service, SlotStatus, Task, TaskState
+from manager.labels.definitions import VOLUMES
+
+SLOTS_MAX: Final = 1000
+"""Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
+
+
+def is_tracked(service: Service) -> bool:
+    spec = service.spec
+    if spec.mode.on_each_node:
+        return False
+    mounts = spec.task_template.container_spec.mounts
+    return bool(service.slots) or VOLUMES in spec.labels or any(map(is_local_volume, mounts))
+
+
+def home_of(service: Service, number: int, default: str = "") -> str:
+    """The node to which the slot's next task returns; empty without the label, or before a task has started."""
+    if VOLUMES not in service.spec.labels:
+        return ""
+    slot = service.slots.get(number)
+    return slot.home if slot is not None and slot.home else default
+
+
+def may_have_written(task: Task) -> bool:
+    """Whether the task's container has been started, as far as the managers can tell."""
+    status = task.status
+    if status.ran_at or status.state in (TaskState.RUNNING, TaskState.COMPLETE):
+        return True
+    if status.state is TaskState.STARTING:  # once its node is lost, the outcome of the start may never be known
+        return task.desired_state > TaskState.RUNNING
+    return status.state is TaskState.FAILED and status.err.startswith(("task: non-zero exit", "task: dockerexec"))
+
+
+def recorded(service: Service, tasks: Sequence[Task], now: int) -> Service:
+    """The service with the slots and homes that its tasks show. This also migrates services of 0.1.0."""
+    if not is_tracked(service):
+        return service
+    newest: dict[int, Task] = {}
+    started: dict[int, Task] = {}
+    for task in sorted(tasks, key=lambda task: task.meta.created_at):
+        if 0 < task.slot <= SLOTS_MAX:
+            newest[task.slot] = task
+            if may_have_written(task):
+                started[task.slot] = task
+    present = {task.slot for task in tasks if task.desired_state < TaskState.REMOVE}
+    slots = dict(service.slots)
+    for number, task in newest.items():
+        slot = slots.get(number) or SlotStatus(created_at=now, home=task.home)
+        last = started.get(number)
+        if last is not None and last.node_id != slot.home and last.meta.created_at >= slot.home_since:
+            slot = replace(slot, home=last.node_id, home_since=last.meta.created_at)
+        slots[number] = slot
+    for number, slot in slots.items():
+        if (number in present) == bool(slot.removed_at):
+            slots[number] = replace(slot, removed_at=0 if slot.removed_at else now)
+    return service if slots == service.slots else replace(service, slots=slots)
+
+
+def removal_order(service: Service, numbers: Iterable[int]) -> list[int]:
+    """For scaling down: the slots that were added last go first, so the original data stays in service."""
+    slots = service.slots
+    return sorted(numbers, key=lambda n: (n not in slots, slots[n].created_at if n in slots else 0, n), reverse=True)
+
+
+def free_numbers(service: Service, taken: Collection[int]) -> Iterator[int]:
+    """For scaling up: with the label, the slots with data that were removed last come back first."""
+    homed = [n for n, slot in service.slots.items() if slot.home and n not in taken]
+    first: Sequence[int] = ()
+    if VOLUMES in service.spec.labels:
+        first = sorted(homed, key=lambda n: _return_order(service.slots[n], n))
+    yield from first
+    used = {*taken, *first}
+    yield from (number for number in count(1) if number not in used)
+
+
+def _return_order(slot: SlotStatus, number: int) -> tuple[bool, int, int, int]:
+    """A slot that was never removed has lost its tasks with their node."""
+    return bool(slot.removed_at), -slot.removed_at, slot.created_at, number

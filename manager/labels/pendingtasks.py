@@ -1,0 +1,27 @@
+"""A task that has no node yet follows its service as it is now. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.objects import Service, Task
+from manager.labels import canary, homes
+
+
+def following(task: Task, service: Service) -> Task:
+    """The task with the service's current labels, login and home node.
+
+    It gets the current template too, once the orchestrator has started the update: its turn in a rolling update may be
+    far off. A task whose networks or ports would change has to be replaced, which is the orchestrator's work.
+    """
+    if canary.promoted_spec(service) is not None:
+        if not canary.has_template(task, service):
+            service = canary.as_promoted(service)
+    elif service.update_status is not None and not canary.has_template(task, service):
+        template = service.spec.task_template
+        if task.spec.networks == template.networks and set(task.host_ports) == set(service.spec.host_ports):
+            task = replace(task, spec=template, spec_version=service.spec_version)
+    home = homes.home_of(service, task.slot, task.home)
+    if (task.labels, task.registry_auth, task.home) == (service.spec.labels, service.registry_auth, home):
+        return task
+    return replace(task, labels=service.spec.labels, registry_auth=service.registry_auth, home=home)

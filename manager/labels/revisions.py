@@ -1,0 +1,146 @@
+"""A service after its creation, an update, a promotion or a rollback, with the stored state of its labels. Pure.
+
+Everything that gives a service a new spec on a user's behalf goes through here, so the state cannot be bypassed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument
+from api.types.objects import Service, Task, UpdateStatus
+from api.types.swarm import ServiceSpec
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.cron.jobiteration import next_iteration
+from manager.labels import canary
+from manager.spec import updatestatus
+from manager.spec.specequal import specs_equal
+from manager.store.view import View
+
+
+def migrated(service: Service, tasks: Sequence[Task]) -> Service:
+    """The service with the state that a leader of 0.1.0 did not store, or has dropped. Idempotent."""
+    return runs.migrated(canary.migrated(service, tasks), tasks)
+
+
+def created(view: View, service: Service, now: int) -> Service:
+    service = replace(service, job=next_iteration(view, service.spec, None, now), canary=canary.initial(service.spec))
+    return replace(service, schedule=runs.initial(view, service, now))
+
+
+def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Service:
+    """Raises InvalidArgument as `canary.after_update`."""
+    tasks = view.tasks_of_service(service.id)
+    service = migrated(service, tasks)
+    spec = runs.with_run_number(service, spec)
+    if spec == service.spec and _keeps_state(service):
+        paused = service.update_status is not None and service.update_status.state in updatestatus.PAUSES
+        return replace(service, update_status=None) if paused else service
+    after = replace(
+        service,
+        spec=spec,
+        previous_spec=service.spec,
+        update_status=None,
+        canary=canary.after_update(service, spec),
+        job=next_iteration(view, spec, service, now),
+    )
+    after = replace(after, schedule=runs.after_update(view, service, after, now))
+    return _with_rollback_target(service, after)
+
+
+def _keeps_state(service: Service) -> bool:
+    """Whether the same spec again changes nothing. Otherwise it does what it does in Docker: it replaces the previous
+    spec, and runs a job again."""
+    if service.schedule is not None or updatestatus.under_way(service):
+        return True
+    labelled = service.canary is not None or any(name.partition(".")[0] == "shoal" for name in service.spec.labels)
+    return labelled and not service.spec.mode.is_job
+
+
+def _with_rollback_target(before: Service, after: Service) -> Service:
+    """`after` with a previous spec that was promoted, and with the status of an update that it does not interrupt."""
+    same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
+    was, now = canary.promoted_spec(before), canary.promoted_spec(after)
+    if now is not None:
+        goes_on = same_tasks and updatestatus.under_way(before)
+        # A leader of 0.1.0 takes a difference in this label for a promotion.
+        token = {name: value for name, value in after.spec.labels.items() if name == canary.PROMOTE}
+        previous = replace(now, labels=_without_token(now).labels | token)
+        return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
+    if was is not None:
+        return replace(after, previous_spec=was, update_status=_resumed(before) if same_tasks else None)
+    if after.canary is not None and same_tasks:
+        if updatestatus.under_way(before):
+            return replace(after, previous_spec=before.previous_spec, update_status=before.update_status)
+        if _without_token(before.spec) == _without_token(after.spec):
+            return replace(after, previous_spec=before.previous_spec)
+    return after
+
+
+def _resumed(service: Service) -> UpdateStatus | None:
+    """After a promotion the same update goes on, and still monitors the tasks that it has started."""
+    status = service.update_status
+    if status is None or status.state != updatestatus.UPDATING:
+        return None
+    return replace(status, message=updatestatus.IN_PROGRESS)
+
+
+def _without_token(spec: ServiceSpec) -> ServiceSpec:
+    return replace(spec, labels={name: value for name, value in spec.labels.items() if name != canary.PROMOTE})
+
+
+def effect(view: View, before: Service, after: Service) -> str:
+    """What an update does to the service's tasks, for `shoald plan`; empty if nothing."""
+    before = migrated(before, view.tasks_of_service(before.id))
+    same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
+    was, now = canary.promoted_spec(before), canary.promoted_spec(after)
+    if runs.has_runs(after):
+        return "" if same_tasks else "its next run would have the change"
+    if after.job is not None:
+        return "the job would run again"
+    if now is not None and after.canary is not None:
+        return "" if same_tasks else f"{after.canary.count} of its tasks would be replaced, as a canary"
+    if was is not None and same_tasks:
+        return "its canary would be promoted"
+    if was is not None and specs_equal(was.task_template, after.spec.task_template):
+        return "its canary would go back to the promoted spec"
+    return "" if same_tasks and before.spec.host_ports == after.spec.host_ports else "its tasks would be replaced"
+
+
+def promoted(view: View, service: Service) -> Service:
+    """Raises Conflict if no canary waits."""
+    service = migrated(service, view.tasks_of_service(service.id))
+    if canary.promoted_spec(service) is None:
+        raise Conflict(
+            f"cannot promote service {service.spec.name}: it has no canary that waits. "
+            f"shoald status {service.spec.name} shows its last update"
+        )
+    return replace(service, canary=canary.ended(service), update_status=_resumed(service))
+
+
+def rolled_back(view: View, service: Service, now: int) -> Service:
+    """The service with its previous spec. A job begins again with this spec, at once: there is nothing to roll. A
+    scheduled service uses it from its next run.
+
+    Raises InvalidArgument without a previous spec.
+    """
+    service = migrated(service, view.tasks_of_service(service.id))
+    promoted_spec = canary.promoted_spec(service)
+    spec = promoted_spec or service.previous_spec
+    if spec is None:
+        raise InvalidArgument(f"service {service.id} does not have a previous spec")
+    if service.schedule is not None and cron.is_labelled(spec.labels):
+        spec = runs.with_force_update(spec, service.spec.task_template.force_update)
+    after = replace(
+        service,
+        spec=spec,
+        previous_spec=service.spec if promoted_spec is None else None,  # a second rollback must not promote
+        canary=canary.ended(service) or canary.initial(spec),
+        job=next_iteration(view, spec, service, now),
+    )
+    after = replace(after, schedule=runs.after_update(view, service, after, now))
+    status = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=now, message="manually requested rollback")
+    return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)

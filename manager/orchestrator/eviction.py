@@ -1,0 +1,241 @@
+"""Running tasks that have to leave their node: when they are told to stop. Pure.
+
+A task's desired state never goes back, so the task stays wanted for as long as it may still be needed:
+
+- On a down node, until its successor has a node. If the node returns first, the successor is removed.
+- With the order `start-first`, until its successor runs.
+- While `shoal.min-available` cannot spare it.
+
+The last two end at a deadline. Meanwhile the task has an `Eviction` with the reason, and its successor is held at READY
+until it has a node on which it shares no data with the task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.types.mountsharing import is_local_volume, shared_mount
+from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
+from api.types.swarm import Mount, TaskSpec
+from manager.labels import availability
+from manager.labels.definitions import STAY, VOLUMES
+from manager.orchestrator.restart import runs_once, stopped
+from manager.orchestrator.slots import (
+    Context,
+    Slot,
+    SlotPlan,
+    end,
+    eviction_cause,
+    fits,
+    given_up,
+    is_dirty,
+    is_outdated,
+    plan_slot,
+    replicas_of,
+)
+from manager.spec import updatestatus
+
+NODE_DOWN: Final = "its node is down: the task keeps running if the node returns before it is replaced"
+
+
+class Budget(msgspec.Struct):
+    """How many serving tasks of a service may stop now. None: any number."""
+
+    spare: int | None = None
+
+    @property
+    def exhausted(self) -> bool:
+        return self.spare is not None and self.spare <= 0
+
+    def take(self) -> None:
+        if self.spare is not None:
+            self.spare -= 1
+
+
+def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[str]) -> Budget:
+    """`updating`: the slots that an update replaces in the same plan."""
+    minimum = availability.min_available(context.service.spec.labels)
+    if not minimum:
+        return Budget()
+    stopping = () if updatestatus.starts_first(context.service) else updating
+    serving = sum(
+        any(_runs(task) and _cause(context, task) is not EvictionCause.NODE_DOWN for task in slot.tasks)
+        for key, slot in slots.items()
+        if key not in stopping
+    )
+    return Budget(serving - minimum)
+
+
+def starts_beside(service: Service, old: TaskSpec | None = None) -> bool:
+    """Whether a task's successor on another node starts while the task, of the spec `old`, still runs."""
+    spec = service.spec
+    if spec.mode.replicated is None or service.schedule is not None or spec.labels.get(VOLUMES) == STAY:
+        return False
+    mounts, before = _data(spec.task_template), _data(old or spec.task_template)
+    if spec.update_config is not None and spec.update_config.order == "start-first":
+        return shared_mount([mount for mount in mounts if not is_local_volume(mount)], before) is None
+    none_to_spare = availability.min_available(spec.labels) >= max(replicas_of(service), 1)
+    return none_to_spare and shared_mount(mounts, before) is None
+
+
+def _data(template: TaskSpec) -> list[Mount]:
+    return [mount for mount in template.container_spec.mounts if not (mount.type == "bind" and _is_socket(mount))]
+
+
+def _is_socket(mount: Mount) -> bool:
+    return mount.source.endswith((".sock", ".socket"))
+
+
+def plan_with_evictions(
+    context: Context, slot: Slot, budget: Budget, *, may_update: bool, may_create: bool = True
+) -> SlotPlan:
+    """As `plan_slot`, but a running task that has to leave its node is kept for as long as it is needed."""
+    if (cancelled := plan_cancellation(context, slot)) is not None:
+        return cancelled
+    running = [task for task in slot.tasks if _runs(task)]
+    leaving = [(task, cause) for task in running if (cause := _cause(context, task)) is not None]
+    if not leaving:
+        return plan_slot(context, slot, may_update=may_update, may_create=may_create)
+    task, cause = max(reversed(leaving), key=lambda each: each[1] is not EvictionCause.NODE_DOWN)
+    successors = _successors(slot, task)
+    if any(_runs(each) and _cause(context, each) is None for each in successors):
+        return SlotPlan([given_up(context, task)])
+    if len(running) > len(leaving):  # an older task still serves
+        return plan_slot(context, slot, may_update=may_update, may_create=may_create)
+
+    update = may_update and is_outdated(context, slot)
+    movable = may_create and not slot.node_id and not runs_once(task)
+    eviction = _eviction(context, task, cause)
+    beside = False
+    if cause is EvictionCause.NODE_DOWN:
+        if any(_has_node(context, each) for each in successors) or (update and not successors):
+            return plan_slot(context, slot, may_update=may_update, may_create=may_create)
+    else:
+        beside = movable and starts_beside(context.service, task.spec)
+        needed = beside or (budget.exhausted and not update)
+        if not needed or context.now >= eviction.deadline or _blocks(task, successors):
+            if cause is EvictionCause.REBALANCE and (context.now >= eviction.deadline or budget.exhausted):
+                return _cancel(context, task, successors)
+            if not update:
+                budget.take()
+            if successors or cause is EvictionCause.REBALANCE:
+                return SlotPlan([given_up(context, task)])
+            return plan_slot(context, slot, may_update=may_update, may_create=may_create)
+        movable = beside
+
+    rest = _rest(context, slot, task, eviction.since)
+    plan = plan_slot(context, rest, may_update=update, may_create=movable)
+    plan.puts = _held(context, plan.puts, rest, task, beside=beside)
+    eviction = replace(eviction, reason=_reason(context, cause, rest, beside=beside))
+    if eviction != task.eviction:
+        plan.puts.insert(0, replace(task, eviction=eviction))
+    if eviction.deadline:
+        plan.wake_at = min(plan.wake_at or eviction.deadline, eviction.deadline)
+    return plan
+
+
+def plan_cancellation(context: Context, slot: Slot) -> SlotPlan | None:
+    """The plan for a task that need not leave any more: its node is back, or it has ended. None without such a task."""
+    for task in slot.tasks:
+        marked = task.eviction is not None and task.desired_state <= TaskState.RUNNING
+        if marked and (task.status.state.terminal or _cause(context, task) is None):
+            return _cancel(context, task, _successors(slot, task))
+    return None
+
+
+def _cancel(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
+    """Successors are removed, not shut down: the slot's newest task decides about restarts and a job's completion."""
+    puts = [replace(task, eviction=None, reconnected_at=context.now if task.unreachable else task.reconnected_at)]
+    if task.status.state not in (TaskState.RUNNING, TaskState.COMPLETE):
+        return SlotPlan(puts)
+    status = context.service.update_status
+    update_is_over = status is not None and status.state in updatestatus.OVER
+    for each in successors:
+        updates = is_dirty(task, context.service) and not is_dirty(each, context.service)
+        counted_on = updates and (update_is_over or each.desired_state is TaskState.RUNNING)
+        if each.status.state < TaskState.RUNNING and not counted_on:
+            puts.append(end(each, TaskState.REMOVE))
+    return SlotPlan(puts)
+
+
+def _runs(task: Task) -> bool:
+    return task.status.state is task.desired_state is TaskState.RUNNING
+
+
+def _cause(context: Context, task: Task) -> EvictionCause | None:
+    moving = task.eviction is not None and task.eviction.cause is EvictionCause.REBALANCE
+    return eviction_cause(task, context.nodes) or (EvictionCause.REBALANCE if moving else None)
+
+
+def _successors(slot: Slot, task: Task) -> list[Task]:
+    live = slot.live
+    return live[live.index(task) + 1 :]
+
+
+def _has_node(context: Context, task: Task) -> bool:
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and fits(task, context.nodes)
+
+
+def _blocks(task: Task, successors: list[Task]) -> bool:
+    """Whether a move's successor has got the task's own node, and cannot run beside it there."""
+    return any(each.moved_from and not _may_overlap(each, task) for each in successors)
+
+
+def _may_overlap(successor: Task, task: Task) -> bool:
+    if successor.node_id != task.node_id:
+        return True
+    return not successor.stop_first and shared_mount(_data(successor.spec), _data(task.spec)) is None
+
+
+def _eviction(context: Context, task: Task, cause: EvictionCause) -> Eviction:
+    """The deadline counts from the first cause for which the task had to leave a node that is up."""
+    down, known = cause is EvictionCause.NODE_DOWN, task.eviction
+    since = min(known.since, context.now) if known is not None and task.unreachable is down else context.now
+    deadline = 0 if down else since + availability.drain_timeout_ns(context.service.spec.labels)
+    return Eviction(cause=cause, since=since, deadline=deadline)
+
+
+def _rest(context: Context, slot: Slot, task: Task, since: int) -> Slot:
+    """The slot without the task, and without the history before its eviction."""
+    later = {each.id for each in slot.tasks[slot.tasks.index(task) + 1 :] if each.meta.created_at >= since}
+    rest = [
+        each
+        for each in slot.tasks
+        if each is not task
+        and (each.id in later or each.desired_state <= TaskState.RUNNING or not stopped(each, context.nodes))
+    ]
+    return Slot(slot.number, slot.node_id, rest)
+
+
+def _held(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside: bool) -> list[Task]:
+    """The changes of the rest of the slot, with no successor released before it may run beside the task."""
+    known = {each.id: each for each in rest.tasks}
+    home = task.node_id if VOLUMES in context.service.spec.labels else ""
+    held = []
+    for put in puts:
+        if put.id not in known:
+            held.append(replace(put, desired_state=TaskState.READY, home=home))
+        elif put.desired_state is not TaskState.RUNNING or (
+            beside and _has_node(context, put) and _may_overlap(put, task)
+        ):
+            held.append(put)
+    return held
+
+
+def _reason(context: Context, cause: EvictionCause, rest: Slot, *, beside: bool) -> str:
+    if cause is EvictionCause.NODE_DOWN:
+        return NODE_DOWN
+    if not beside:
+        minimum = availability.min_available(context.service.spec.labels)
+        return f"fewer than {minimum} tasks would serve without it ({availability.MIN_AVAILABLE})"
+    successor = rest.wanted
+    if successor is not None and successor.status.state < TaskState.ASSIGNED and successor.status.err:
+        return f"its replacement has no node: {successor.status.err}"
+    failed = [each for each in rest.tasks if each.status.state in (TaskState.FAILED, TaskState.REJECTED)]
+    if failed:
+        return f"its replacement failed: {failed[-1].status.err}"
+    return "its replacement is not running and healthy yet"

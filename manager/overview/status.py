@@ -1,0 +1,194 @@
+"""The state of a service as `shoald status` shows it. Pure.
+
+A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `daemon/commands/status.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from api.types.objects import Node, NodeState, Service, Task, TaskState
+from api.types.servicestatus import (
+    CanaryReport,
+    HomeReport,
+    RolloutReport,
+    RunReport,
+    ScalingReport,
+    ScheduleReport,
+    ServiceReport,
+    VolumesReport,
+    WaitReport,
+)
+from base.clock import rfc3339nano
+from manager.autoscaler import decide as autoscaling
+from manager.controlapi.counts import count_tasks
+from manager.controlapi.lookup import hostname
+from manager.controlapi.pendingreasons import waiting
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.labels import canary, homes, revisions
+from manager.labels.definitions import VOLUMES
+from manager.overview.problems import of_service
+from manager.store.view import View
+
+
+def report(view: View, stored: Service, now: int) -> ServiceReport:
+    """Under a leader of 0.1.0, the state is inferred as the next leader will infer it."""
+    tasks = view.tasks_of_service(stored.id)
+    service = homes.recorded(revisions.migrated(stored, tasks), tasks, now)
+    counts = count_tasks(service, tasks)
+    return ServiceReport(
+        id=service.id,
+        name=service.spec.name,
+        mode=service.spec.mode.name,
+        running_tasks=counts.running_tasks,
+        desired_tasks=counts.desired_tasks,
+        rollout=_rollout(service, tasks),
+        canary=_canary(service, tasks),
+        schedule=_schedule(view, service, tasks, now),
+        scaling=_scaling(service),
+        volumes=_volumes(view, service),
+        waiting=_waiting(view, tasks),
+        leaving=_leaving(view, tasks),
+        problems=list(of_service(view, service, now)),
+    )
+
+
+def _time(ns: int) -> str:
+    return rfc3339nano(ns) if ns else ""
+
+
+def _name(view: View, node_id: str) -> str:
+    node = view.get(Node, node_id)
+    return (hostname(node) if node is not None else "") or node_id
+
+
+def _updated(service: Service, tasks: Sequence[Task]) -> int:
+    running = (task for task in tasks if task.wanted and task.status.state is TaskState.RUNNING)
+    return len({task.slot or task.node_id for task in running if canary.has_template(task, service)})
+
+
+def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
+    status = service.update_status
+    if status is None:
+        return None
+    return RolloutReport(
+        state=status.state,
+        message=status.message,
+        started_at=_time(status.started_at),
+        updated_tasks=_updated(service, tasks),
+    )
+
+
+def _canary(service: Service, tasks: Sequence[Task]) -> CanaryReport | None:
+    promoted = canary.promoted_spec(service)
+    if service.canary is None or (promoted is None and not canary.count_of(service.spec)):
+        return None
+    return CanaryReport(
+        waiting=promoted is not None,
+        count=service.canary.count or canary.count_of(service.spec),
+        running_tasks=_updated(service, tasks) if promoted is not None else 0,
+        image=service.spec.task_template.container_spec.image,
+        promoted_image=(promoted or service.spec).task_template.container_spec.image,
+    )
+
+
+def _schedule(view: View, service: Service, tasks: Sequence[Task], now: int) -> ScheduleReport | None:
+    labels, status = service.spec.labels, service.schedule
+    if not cron.is_labelled(labels):
+        return None
+    table, note = cron.of_labels(labels), cron.error_of(labels)
+    if cron.SCHEDULE not in labels and (program := cron.cronjob_service(view.all(Service))) is not None:
+        note = f"swarm-cronjob starts them, in service {program.spec.name}"
+    return ScheduleReport(
+        times=labels.get(cron.SCHEDULE) or labels.get(f"{cron.CRONJOB}schedule", ""),
+        zone=str(table.zone) if table is not None else "",
+        overlap=table.overlap if table is not None else "",
+        next_run="" if note else _time(runs.next_run(service, now) or 0),
+        last_run=_run(service, tasks),
+        queued=_time(status.queued if status is not None else 0),
+        last_skipped=_time(status.skipped_at if status is not None else 0),
+        note=note,
+    )
+
+
+def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
+    run = service.schedule.run if service.schedule is not None else None
+    if run is None:
+        return None
+    states = [task.status.state for task in tasks if runs.belongs(task, service)]
+    return RunReport(
+        scheduled_at=_time(run.scheduled_at),
+        started_at=_time(run.started_at),
+        finished_at=_time(run.finished_at),
+        completed_tasks=states.count(TaskState.COMPLETE),
+        failed_tasks=states.count(TaskState.FAILED) + states.count(TaskState.REJECTED),
+    )
+
+
+def _scaling(service: Service) -> ScalingReport | None:
+    policy, step = autoscaling.of_labels(service.spec.labels), service.last_scaling
+    if policy is None:
+        return None
+    return ScalingReport(
+        min=policy.least,
+        max=policy.most,
+        targets=dict(policy.wanted),
+        paused=not autoscaling.may_scale(service),
+        last_change=_time(step.at if step is not None else 0),
+        last_reason=f"{step.before} to {step.after} tasks: {step.reason}" if step is not None else "",
+    )
+
+
+def _volumes(view: View, service: Service) -> VolumesReport | None:
+    if not homes.is_tracked(service):
+        return None
+    found = [
+        HomeReport(
+            slot=number - service.spec.mode.is_job,
+            node_id=slot.home,
+            node=_name(view, slot.home),
+            node_state=_state(view.get(Node, slot.home)),
+            scaled_away=bool(slot.removed_at),
+        )
+        for number, slot in sorted(service.slots.items())
+        if slot.home
+    ]
+    return VolumesReport(policy=service.spec.labels.get(VOLUMES, ""), homes=found)
+
+
+def _state(node: Node | None) -> str:
+    if node is None:
+        return "removed"
+    available = node.status.state is not NodeState.READY or node.spec.availability == "active"
+    return node.status.state.value if available else node.spec.availability
+
+
+def _waiting(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
+    return [
+        WaitReport(
+            task_id=each.task_id,
+            slot=each.slot,
+            node=_name(view, each.node_id),
+            since=_time(each.since),
+            reason=each.reason,
+            hint=each.hint,
+        )
+        for each in waiting(tasks)
+    ]
+
+
+def _leaving(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
+    return [
+        WaitReport(
+            task_id=task.id,
+            slot=task.shown_slot,
+            node=_name(view, task.node_id),
+            since=_time(task.eviction.since),
+            reason=task.eviction.reason,
+            cause=task.eviction.cause.value,
+            deadline=_time(task.eviction.deadline),
+        )
+        for task in sorted(tasks, key=lambda task: (task.slot, task.node_id))
+        if task.eviction is not None and task.desired_state <= TaskState.RUNNING
+    ]

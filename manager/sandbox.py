@@ -1,0 +1,36 @@
+"""The leader's operations on a private copy of the store, to learn what they would do (`shoald plan`)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from manager import operations as ops
+from manager.allocator.loop import Allocator
+from manager.controlapi.mutations import Mutations
+from manager.controlapi.secrets import DependencyMutations
+from manager.store.store import Store
+
+
+class Sandbox:
+    """Satisfies `manager.controlapi.control.Leader`. Nothing reaches the Raft log."""
+
+    def __init__(self, store: Store, node_id: str) -> None:
+        self.store = store.copy()
+        mutations = Mutations(self.store, self, lambda root: "", node_id)
+        self._handlers = mutations.handlers() | DependencyMutations(self.store).handlers()
+
+    async def execute(self, operation: ops.Operation) -> Any:
+        result = await self._handlers[type(operation)](operation)
+        if isinstance(operation, ops.CreateNetwork):  # the next network may conflict with its subnet
+            await Allocator(self.store).allocate()
+        return result
+
+    async def read_barrier(self) -> None:
+        """The copy is always current."""
+
+    def safe_to_remove(self, raft_id: int) -> bool:
+        """The copy has no Raft members to remove."""
+        return False
+
+    async def remove(self, raft_id: int) -> None:
+        raise AssertionError("no member is safe to remove")
