@@ -1,0 +1,42 @@
+"""The long search: `python -m tests.simulation.services --minutes 20`. Prints the operations of the first failure."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import time
+
+import hypothesis
+from hypothesis.stateful import run_state_machine_as_test
+
+from tests.simulation.services.machine import Swarm
+
+EXAMPLES, STEPS = 100, 30
+
+
+def search(seed: int, examples: int = EXAMPLES) -> None:
+    settings = hypothesis.settings(
+        max_examples=examples,
+        stateful_step_count=STEPS,
+        deadline=None,
+        database=None,
+        derandomize=False,
+        report_multiple_bugs=False,
+        suppress_health_check=list(hypothesis.HealthCheck),
+    )
+    run_state_machine_as_test(hypothesis.seed(seed)(lambda: Swarm()), settings=settings)  # type: ignore[no-untyped-call]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, default=20)
+    parser.add_argument("--seed", type=int, default=1000, help="the first; each batch of examples takes the next")
+    given = parser.parse_args()
+    deadline = time.monotonic() + 60 * given.minutes
+    for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, itertools.count(given.seed)):
+        search(seed)
+        print(f"seed {seed}: {EXAMPLES} sequences without a failure", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,15 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.simulation.services.scenarios import Scenario
+
+
+@pytest.fixture
+def swarm() -> Iterator[Scenario]:
+    """Nodes n1 to n3. The first full minute is 40 s away."""
+    scenario = Scenario()
+    yield scenario
+    scenario.close()
