@@ -1,4 +1,4 @@
-"""`shoald plan`, `status` and `promote` beside `docker stack deploy`, and tasks that outlast a drain or their daemon."""
+"""`shoald plan`, `status` and `promote` with real stacks, and tasks that outlast a drain or their daemon."""
 
 from __future__ import annotations
 
