@@ -11,7 +11,7 @@ from typing import Any
 
 from base.text import one_line
 
-_CHATTY = frozenset({"aiohttp", "asyncio", "grpc", "pyroute2"})
+_CHATTY = frozenset({"aiohttp", "asyncio", "grpc"})
 """Libraries whose details are left out of the log."""
 
 _context: ContextVar[str] = ContextVar("log_context", default="")

@@ -1,9 +1,7 @@
-"""The few rtnetlink requests that every host needs, on one plain blocking socket.
+"""The engine's rtnetlink requests, on one plain blocking socket.
 
-pyroute2 is more general: it has an event loop, a parser, and two threads for each socket. This costs 5 to 10 ms at each
-container start, and loading pyroute2 takes a fifth of the daemon's start. This module takes less than 1 ms. Requests
-only for a swarm's networks (vxlan.py) use pyroute2. Wire format: rtnetlink(7),
-include/uapi/linux/{rtnetlink,if_link,veth,if_bridge}.h, in the host's byte order.
+A general library such as pyroute2 adds 5 to 10 ms to each container start; these requests take less than 1 ms.
+Wire format: rtnetlink(7), include/uapi/linux/{rtnetlink,if_link,veth,if_bridge}.h, in the host's byte order.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ import msgspec
 from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
 
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR, _GETADDR = 16, 17, 18, 19, 20, 22
-_NEWROUTE, _DELROUTE, _NEWNEIGH, _DELNEIGH = 24, 25, 28, 29
+_NEWROUTE, _DELROUTE, _NEWNEIGH, _DELNEIGH, _GETNEIGH = 24, 25, 28, 29, 30
 _ERROR, _DONE = 2, 3
 _DUMP = 0x300
 _REQUEST, _ACK, _REPLACE, _EXCLUSIVE, _CREATE = 1, 4, 0x100, 0x200, 0x400
@@ -35,12 +33,15 @@ _IFLA_IFALIAS, _IFLA_GROUP = 20, 27
 _GROUP_MIN = 1 << 30
 """People number their groups of links from 0."""
 _IFLA_LINK, _MACVLAN_MODE, _VLAN_ID = 5, 1, 1
+_VXLAN_ID, _VXLAN_LEARNING, _VXLAN_AGEING, _VXLAN_PROXY, _VXLAN_PORT, _VXLAN_LOCAL6 = 1, 7, 8, 11, 15, 17
+_BRIDGE_SNOOPING = 23
 _BRPORT_MODE, _BRPORT_LEARNING, _BRPORT_UNICAST_FLOOD = 4, 8, 9
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_FLAGS = 1, 2, 4, 8
 _NO_DETECTION = 0x02
 _RTA_DST, _RTA_OUT, _RTA_GATEWAY = 1, 4, 5
 _NDA_DST, _NDA_LLADDR = 1, 2
-_PERMANENT, _NO_ARP, _SELF, _MASTER = 0x80, 0x40, 0x02, 0x04
+_PERMANENT, _NO_ARP, _REACHABLE, _SELF, _MASTER = 0x80, 0x40, 0x02, 0x02, 0x04
+_NEIGHBOUR = struct.Struct("=BBHiHBB")
 _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _SCOPE_NOWHERE, _UNICAST = 254, 4, 0, 255, 1
 _IFF_UP = 1
 _RECEIVE_BYTES = 65536
@@ -57,6 +58,10 @@ def _number(kind: int, value: int) -> bytes:
 
 def _link_header(family: int = 0, index: int = 0, flags: int = 0, change: int = 0) -> bytes:
     return struct.pack("=BxHiII", family, 0, index, flags, change)
+
+
+def _link_info(kind: str, data: bytes) -> bytes:
+    return attribute(_IFLA_LINKINFO | NESTED, _text(_INFO_KIND, kind) + attribute(_INFO_DATA, data))
 
 
 def _seen(message: bytes) -> LinkSeen:
@@ -83,7 +88,7 @@ def _neighbour(
     mac: str,
     state: int = _PERMANENT,
 ) -> bytes:
-    body = struct.pack("=BBHiHBB", family, 0, 0, index, state, flags, 0)
+    body = _NEIGHBOUR.pack(family, 0, 0, index, state, flags, 0)
     if destination is not None:
         body += attribute(_NDA_DST, destination.packed)
     if mac:
@@ -100,6 +105,15 @@ class LinkSeen(msgspec.Struct, frozen=True):
     """bridge, veth ...; empty for a device."""
     master: int
     """Index of the bridge or bond above this link; 0 for none."""
+
+
+class Neighbour(msgspec.Struct, frozen=True):
+    """An entry of a neighbour table, or of a VXLAN link's forwarding table."""
+
+    address: str
+    """In a forwarding table: the address of the remote host."""
+    mac: str
+    permanent: bool
 
 
 class RouteSocket:
@@ -148,10 +162,39 @@ class RouteSocket:
 
     def add_vlan(self, name: str, *, parent: int, number: int) -> None:
         """Add a VLAN of another link."""
-        data = attribute(_INFO_DATA, attribute(_VLAN_ID, struct.pack("=H", number)))
         body = _link_header() + _text(_IFLA_IFNAME, name) + _number(_IFLA_LINK, parent)
-        body += attribute(_IFLA_LINKINFO | NESTED, _text(_INFO_KIND, "vlan") + data)
+        body += _link_info("vlan", attribute(_VLAN_ID, struct.pack("=H", number)))
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add vlan {name}")
+
+    def add_vxlan(self, name: str, *, vni: int, port: int, ipv6: bool, namespace: int) -> None:
+        """Add a VXLAN link to the namespace of the descriptor. Its UDP packets use this socket's namespace, over IPv6
+        if `ipv6`. The link does not learn addresses, and answers ARP requests from its neighbour table."""
+        data = _number(_VXLAN_ID, vni) + attribute(_VXLAN_PORT, struct.pack("!H", port))
+        data += attribute(_VXLAN_LEARNING, b"\0") + attribute(_VXLAN_PROXY, b"\1")
+        if ipv6:
+            data += attribute(_VXLAN_LOCAL6, bytes(16))
+        body = _link_header() + _text(_IFLA_IFNAME, name) + _number(_IFLA_NET_NS_FD, namespace)
+        self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body + _link_info("vxlan", data), f"add vxlan {vni}")
+
+    def vxlan_learning(self, index: int, *, on: bool) -> None:
+        """Set whether a VXLAN link learns the host of a MAC address from received packets. Entries never expire."""
+        data = attribute(_VXLAN_LEARNING, bytes((on,))) + _number(_VXLAN_AGEING, 0)
+        self._request(_NEWLINK, 0, _link_header(0, index) + _link_info("vxlan", data), f"learning of link {index}")
+
+    def no_snooping(self, index: int) -> None:
+        """Make a bridge send multicast frames to all ports."""
+        body = _link_header(0, index) + _link_info("bridge", attribute(_BRIDGE_SNOOPING, b"\0"))
+        self._request(_NEWLINK, 0, body, f"multicast snooping of link {index}")
+
+    def set_master(self, index: int, master: int) -> None:
+        """Make a link a port of a bridge."""
+        self._request(_SETLINK, 0, _link_header(0, index) + _number(_IFLA_MASTER, master), f"master of link {index}")
+
+    def set_mtu(self, index: int, mtu: int) -> None:
+        self._request(_SETLINK, 0, _link_header(0, index) + _number(_IFLA_MTU, mtu), f"MTU of link {index}")
+
+    def mtu(self, index: int) -> int:
+        return int.from_bytes(self._about(index)[_IFLA_MTU], sys.byteorder)
 
     def remove_link(self, index: int) -> None:
         """With the other end of a pair. Idempotent."""
@@ -252,20 +295,18 @@ class RouteSocket:
             + _number(_IFLA_MTU, mtu)
             + _number(_IFLA_NET_NS_FD, peer_netns)
         )
-        information = _text(_INFO_KIND, "veth") + attribute(_INFO_DATA, attribute(_VETH_PEER, inside))
         body = (
             _link_header(flags=_IFF_UP, change=_IFF_UP)
             + _text(_IFLA_IFNAME, name)
             + _number(_IFLA_MTU, mtu)
             + _number(_IFLA_MASTER, master)
-            + attribute(_IFLA_LINKINFO | NESTED, information)
+            + _link_info("veth", attribute(_VETH_PEER, inside))
         )
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add veth {name}")
 
     def add_macvlan(self, name: str, *, parent: int, mode: int, mac: str, namespace: int, mtu: int = 0) -> None:
         """Add a macvlan link on `parent`. The new link is in the namespace of the descriptor. An `mtu` of 0 takes the
         parent's."""
-        information = _text(_INFO_KIND, "macvlan") + attribute(_INFO_DATA, _number(_MACVLAN_MODE, mode))
         body = (
             _link_header()
             + _text(_IFLA_IFNAME, name)
@@ -273,7 +314,7 @@ class RouteSocket:
             + (_number(_IFLA_MTU, mtu) if mtu else b"")
             + _number(_IFLA_LINK, parent)
             + _number(_IFLA_NET_NS_FD, namespace)
-            + attribute(_IFLA_LINKINFO | NESTED, information)
+            + _link_info("macvlan", _number(_MACVLAN_MODE, mode))
         )
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add macvlan {name}")
 
@@ -332,15 +373,28 @@ class RouteSocket:
         body = _neighbour(_family(found), index, 0, found, mac)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"neighbour {address}")
 
+    def neighbours(self, index: int, family: int) -> list[Neighbour]:
+        """The complete entries of a link's table for AF_INET or AF_INET6; for AF_BRIDGE, its forwarding table."""
+        found = []
+        for message in self._all(_GETNEIGH, _NEIGHBOUR.pack(family, 0, 0, 0, 0, 0, 0), "list of neighbours"):
+            _, _, _, link, state, _, _ = _NEIGHBOUR.unpack_from(message)
+            about = attributes(message[_NEIGHBOUR.size :])
+            if link == index and about.get(_NDA_DST) and about.get(_NDA_LLADDR):
+                address = str(ipaddress.ip_address(about[_NDA_DST]))
+                found.append(Neighbour(address, about[_NDA_LLADDR].hex(":"), bool(state & _PERMANENT)))
+        return found
+
     def no_neighbour(self, index: int, address: str) -> None:
         """Idempotent."""
         found = ipaddress.ip_address(address)
         body = _neighbour(_family(found), index, 0, found, "")
         self._forget(body, f"remove neighbour {address}")
 
-    def forwarding(self, index: int, mac: str, node: str) -> None:
-        """Let a VXLAN link send frames for `mac` to `node`; replaces an earlier entry of `mac`."""
-        body = _neighbour(socket.AF_BRIDGE, index, _SELF, ipaddress.ip_address(node), mac)
+    def forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:
+        """Let a VXLAN link send frames for `mac` to `node`; replaces an earlier entry of `mac`. A link that learns
+        updates only entries that are not permanent."""
+        state = _PERMANENT if permanent else _REACHABLE
+        body = _neighbour(socket.AF_BRIDGE, index, _SELF, ipaddress.ip_address(node), mac, state)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"forwarding of {mac} to {node}")
 
     def no_forwarding(self, index: int, mac: str) -> None:

@@ -1,6 +1,6 @@
 """An overlay network on this host: a namespace with a bridge and a VXLAN link. Blocking.
 
-The VXLAN link is made in the host's namespace and then moved, so that its packets still use the host's underlay. The
+The VXLAN link is created by a request from the host's namespace, so that its packets use the host's underlay. The
 link is bound to no address, so networks survive a change of the host's address. The link learns nothing: its tables are
 written explicitly (`forwarding`). Address questions are answered from its neighbour entries, so no broadcast leaves the
 host. The gateway has the same address on every host's bridge.
@@ -13,10 +13,9 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -29,13 +28,8 @@ from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
 
-if TYPE_CHECKING:
-    from pyroute2 import IPRoute
-
 BRIDGE, VXLAN = "br0", "vxlan0"
 PORT = 4789
-_PERMANENT = 0x80
-"""State of entries that a program has written. The kernel adds entries of its own for multicast."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -47,20 +41,6 @@ class Difference(msgspec.Struct, frozen=True):
 
     def __bool__(self) -> bool:
         return bool(self.missing) or bool(self.surplus)
-
-
-@contextlib.contextmanager
-def _iproute() -> Iterator[IPRoute]:
-    """pyroute2 for the calling thread's namespace. It is imported here because the import takes long and only overlays
-    need it. Raises OSError with the kernel's errno."""
-    from pyroute2 import IPRoute
-    from pyroute2.netlink.exceptions import NetlinkError
-
-    try:
-        with IPRoute() as ip:
-            yield ip
-    except NetlinkError as error:
-        raise OSError(error.code, str(error)) from error
 
 
 def mac(address: str) -> str:
@@ -75,7 +55,7 @@ def ensure(path: Path, overlay: Overlay) -> bool:
     remove(path)
     make_sandbox(path)
     try:
-        _move_vxlan(path, overlay)
+        _add_vxlan(path, overlay)
         netns.call(path, lambda: _arrange(overlay))
     except BaseException:
         remove(path)
@@ -83,31 +63,22 @@ def ensure(path: Path, overlay: Overlay) -> bool:
     return True
 
 
-def _move_vxlan(path: Path, overlay: Overlay) -> None:
-    name = f"shvx{overlay.vni}"
-    between = {"vxlan_local6": "::"} if ":" in overlay.local else {}
-    with _iproute() as ip:
-        stale = index_of(name)
-        if stale is not None:
-            ip.link("del", index=stale)
-        ip.link(
-            "add",
-            ifname=name,
-            kind="vxlan",
-            vxlan_id=overlay.vni,
-            vxlan_port=ENCRYPTED_PORT if overlay.encrypted else overlay.port or PORT,
-            vxlan_learning=0,
-            vxlan_proxy=1,
-            **between,
-        )
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            ip.link("set", index=socket.if_nametoindex(name), net_ns_fd=descriptor, ifname=VXLAN)
-        except BaseException:
-            ip.link("del", index=socket.if_nametoindex(name))
-            raise
-        finally:
-            os.close(descriptor)
+def udp_port(overlay: Overlay) -> int:
+    """The destination port of the network's packets between nodes."""
+    return ENCRYPTED_PORT if overlay.encrypted else overlay.port or PORT
+
+
+def _add_vxlan(path: Path, overlay: Overlay) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with RouteSocket() as route:
+            # Earlier releases created the link in the host's namespace, where a crash could leave it.
+            if (stale := index_of(f"shvx{overlay.vni}")) is not None:
+                route.remove_link(stale)
+            port, ipv6 = udp_port(overlay), ":" in overlay.local
+            route.add_vxlan(VXLAN, vni=overlay.vni, port=port, ipv6=ipv6, namespace=descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _arrange(overlay: Overlay) -> None:
@@ -115,18 +86,19 @@ def _arrange(overlay: Overlay) -> None:
     for program in ("iptables", "ip6tables"):
         if Path(f"/proc/sys/net/bridge/bridge-nf-call-{program}").exists():
             sysctl(f"bridge/bridge-nf-call-{program}", "0")
-    with _iproute() as ip:
-        # IPv6 uses multicast to ask for addresses. With snooping, the bridge would stop sending these questions to the
-        # VXLAN link as soon as a container acts as a multicast querier.
-        snooping = {"br_mcast_snooping": 0} if overlay.pool6 is not None else {}
-        ip.link("add", ifname=BRIDGE, kind="bridge", mtu=overlay.mtu, **snooping)
-        bridge, vxlan = socket.if_nametoindex(BRIDGE), socket.if_nametoindex(VXLAN)
-        for pool in overlay.pools:
-            prefix = int(pool.subnet.partition("/")[2])
-            ip.addr("add", index=bridge, address=pool.gateway, prefixlen=prefix)
-        ip.link("set", index=vxlan, master=bridge, mtu=overlay.mtu, state="up")
-        ip.link("set", index=bridge, state="up")
     with RouteSocket() as route:
+        route.add_link(BRIDGE, "bridge", mtu=overlay.mtu)
+        bridge, vxlan = socket.if_nametoindex(BRIDGE), socket.if_nametoindex(VXLAN)
+        if overlay.pool6 is not None:
+            # IPv6 neighbour discovery uses multicast. With snooping, the bridge would stop sending these requests to
+            # the VXLAN link as soon as a container acts as a multicast querier.
+            route.no_snooping(bridge)
+        for pool in overlay.pools:
+            route.add_address(bridge, pool.gateway, int(pool.subnet.partition("/")[2]))
+        route.set_mtu(vxlan, overlay.mtu)
+        route.set_master(vxlan, bridge)
+        route.up(vxlan)
+        route.up(bridge)
         route.keep_hardware_address(bridge)
         # links.py sets the entries for this host's containers; all others are behind this port
         route.no_learning(vxlan)
@@ -189,18 +161,16 @@ def _address_of(hardware: str) -> str:
 
 
 def _read() -> tuple[dict[str, str], dict[str, str]]:
-    """(address to MAC address, MAC address to node) of the VXLAN link's permanent entries."""
+    """(address to MAC address, MAC address to node) of the VXLAN link. A learnt entry has no node."""
     index = socket.if_nametoindex(VXLAN)
-    with _iproute() as ip:
+    with RouteSocket() as route:
         neighbours = {
-            str(entry.get_attr("NDA_DST")): str(entry.get_attr("NDA_LLADDR"))
+            entry.address: entry.mac
             for family in (socket.AF_INET, socket.AF_INET6)
-            for entry in ip.get_neighbours(family, ifindex=index)
-            if entry.get_attr("NDA_LLADDR") and entry["state"] & _PERMANENT
+            for entry in route.neighbours(index, family)
+            if entry.permanent  # the kernel adds entries of its own for multicast
         }
         forwarding = {
-            str(entry.get_attr("NDA_LLADDR")): str(entry.get_attr("NDA_DST"))
-            for entry in ip.fdb("dump", ifindex=index)
-            if entry.get_attr("NDA_DST")
+            entry.mac: entry.address if entry.permanent else "" for entry in route.neighbours(index, socket.AF_BRIDGE)
         }
     return neighbours, forwarding
