@@ -321,7 +321,7 @@ class Manager:
         link = LeaderLink(raft, self._channel, self._heard_of_move)
         settling = Convergence(self.store).handlers(writes.handlers())
         keepers = {**RootKeeper(self.store).handlers(), **DependencyMutations(self.store).handlers()}
-        dispatcher = Dispatcher(self.store, lambda: _not_leader(raft), self.rival_addr)
+        dispatcher = Dispatcher(self.store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader)
         ours: ops.Handlers = {
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: dispatcher.get_usage,

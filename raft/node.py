@@ -90,6 +90,8 @@ class RaftNode:
         self._applied_changed = asyncio.Event()
         self._leadership = LeadershipChange(term=0, leader_id=NOBODY, leader_addr="", is_leader=False)
         self._last_leader = NOBODY
+        self._other_leader: tuple[int, float] | None = None
+        """The last leader other than this member, and the time of its last message."""
         self._leadership_changed = asyncio.Event()
         self._memberships: tuple[Membership, Membership] | None = None
         self._running = False
@@ -296,6 +298,8 @@ class RaftNode:
     def receive(self, message: Message) -> None:
         with self._guard():
             self._core.step(message)
+        if message.sender == self._leadership.leader_id or (self._other_leader or (NOBODY,))[0] == message.sender:
+            self._other_leader = message.sender, asyncio.get_running_loop().time()
         if self._core.rolled_back:
             self._failure = LogRolledBack()
             self._broken.set()
@@ -469,6 +473,12 @@ class RaftNode:
         if self._core.leading is None and self._proposals:
             self._fail_proposals(everything=False)
         self._set_leadership(leadership_of(self._core, self._applied))
+
+    def previous_leader(self) -> tuple[int, float] | None:
+        """The id of the last other leader that this member has known, and the seconds since its last message."""
+        if self._other_leader is None:
+            return None
+        return self._other_leader[0], asyncio.get_running_loop().time() - self._other_leader[1]
 
     def _set_leadership(self, now: LeadershipChange) -> None:
         if now == self._leadership:

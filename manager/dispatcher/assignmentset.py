@@ -5,18 +5,20 @@ Every message after the first is an increment. A long increment is split, and on
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
-from api.types.objects import Node, NodeState, Task, TaskState
+from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.secret import Dependency
+from base.clock import NS
 from manager.dispatcher.assignments import difference, wanted
-from manager.dispatcher.draining import Draining
+from manager.dispatcher.draining import POLL_S, Draining, is_stopping
 from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference
 from manager.dispatcher.secrets import difference as payload_difference
 from manager.dispatcher.secrets import needed
+from manager.labels.stopdelay import stop_delay_ns
 from manager.store.view import View
 
 TASKS_PER_MESSAGE = 500
@@ -26,7 +28,10 @@ TASKS_PER_MESSAGE = 500
 class AssignmentSet:
     """The sent state of a session's node."""
 
-    def __init__(self, node_id: str, network_state: NetworkState, draining: Draining) -> None:
+    def __init__(
+        self, node_id: str, network_state: NetworkState, draining: Draining, now_ns: Callable[[], int]
+    ) -> None:
+        self._now_ns = now_ns
         self._node_id = node_id
         self._network_state = network_state
         self._draining = draining
@@ -37,8 +42,10 @@ class AssignmentSet:
         self._dependencies: frozenset[str] = frozenset()
         """Ids of the node's secrets and configs."""
         self._sequence = 0
-        self.held = False
-        """Some order waits for other nodes: look again soon."""
+        self._delayed: dict[str, float] = {}
+        """By task id: when its stop delay ends."""
+        self.retry_s: float | None = None
+        """While an order to stop is held back: the time until `next` must be called again."""
 
     def complete(self, view: View, now_s: float) -> AssignmentsMessage:
         """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
@@ -105,14 +112,30 @@ class AssignmentSet:
 
     def _unheld(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
         """The wanted tasks. If an order to stop has to wait, the node keeps the task as sent before."""
-        self.held = False
+        waits_s: list[float] = []
+        delayed: dict[str, float] = {}
         for task_id, task in now.items():
             before = self._tasks.get(task_id)
-            if self._draining.holds(before, task, now_s, _up(view)):
-                assert before is not None
-                now[task_id] = before
-                self.held = True
+            if before is None:
+                continue
+            if is_stopping(before, task):
+                delayed[task_id] = self._delayed.get(task_id) or now_s + self._remaining_delay_s(task, view)
+            if delayed.get(task_id, now_s) > now_s:
+                waits_s.append(delayed[task_id] - now_s)
+            elif self._draining.holds(before, task, now_s, _up(view)):
+                waits_s.append(POLL_S)
+            else:
+                continue
+            now[task_id] = before
+        self._delayed, self.retry_s = delayed, min(waits_s, default=None)
         return now
+
+    def _remaining_delay_s(self, task: Task, view: View) -> float:
+        """The delay counts from the task's last change, so a new leader does not start it again. The service's current
+        label applies, also to tasks that are older than the label. A removed service has no delay."""
+        service = view.get(Service, task.service_id)
+        delay_ns = stop_delay_ns(service.spec.labels) if service is not None else 0
+        return min(delay_ns, task.meta.updated_at + delay_ns - self._now_ns()) / NS
 
 
 def _up(view: View) -> Iterator[str]:

@@ -41,7 +41,7 @@ from manager.cluster.roles import role_now
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.chunks import parts
 from manager.dispatcher.clones import Clones
-from manager.dispatcher.draining import POLL_S, Draining
+from manager.dispatcher.draining import Draining
 from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
 from manager.dispatcher.logs import LogBroker
 from manager.dispatcher.metrics import Metrics
@@ -73,9 +73,18 @@ class Dispatcher:
     """Lives as long as its manager; `run` lasts for a term as leader."""
 
     def __init__(
-        self, store: Store, not_leader: Callable[[], errors.Unavailable], rival_addr: Callable[[], str] = str
+        self,
+        store: Store,
+        not_leader: Callable[[], errors.Unavailable],
+        rival_addr: Callable[[], str] = str,
+        previous_leader: Callable[[], tuple[int, float] | None] = lambda: None,
     ) -> None:
-        """`rival_addr`: the leader of the old swarm, if this swarm was forced beside it."""
+        """
+        Args:
+            rival_addr: the leader of the old swarm, if this swarm was forced beside it.
+            previous_leader: see `RaftNode.previous_leader`.
+        """
+        self._previous_leader = previous_leader
         self._rival_addr = rival_addr
         self._store = store
         self._not_leader = not_leader
@@ -116,6 +125,7 @@ class Dispatcher:
         async with self._store.watch(NETWORK_TABLES | SWARM_TABLES) as changes:
             self._changes = changes
             self._take_in(Changes((), rescan=True))
+            self._continue_timeout_of_previous_leader()
             self._serving = True
             try:
                 async with asyncio.TaskGroup() as group:
@@ -225,7 +235,7 @@ class Dispatcher:
             session.attach(signal)
             progress = self._draining.open(peer.node_id, signal)
             try:
-                requests = AssignmentSet(peer.node_id, self._network_state, self._draining)
+                requests = AssignmentSet(peer.node_id, self._network_state, self._draining, self._store.clock.now_ns)
                 self._refresh()
                 signal.take()
                 view = self._store.view()
@@ -235,10 +245,10 @@ class Dispatcher:
                 for part in parts(message):
                     yield part
                 while True:
-                    await signal.wait(POLL_S if requests.held else None)
+                    await signal.wait(requests.retry_s)
                     session.check()
                     self._refresh()
-                    if not signal.take() and not requests.held:
+                    if not signal.take() and requests.retry_s is None:
                         continue
                     view = self._store.view()
                     messages = requests.next(view, self._store.clock.monotonic())
@@ -336,6 +346,15 @@ class Dispatcher:
             self._notified.wake_all()
         else:
             self._notified.wake(change.id for change in changed if change.table == "nodes")
+
+    def _continue_timeout_of_previous_leader(self) -> None:
+        previous = self._previous_leader()
+        if previous is None:
+            return
+        raft_id, silent_s = previous
+        for node in self._store.view().all(Node):
+            if node.manager_status is not None and node.manager_status.raft_id == raft_id:
+                self._liveness.silent_for(node.id, silent_s, self._store.clock.monotonic(), self._period_s())
 
     async def _watch_heartbeats(self) -> None:
         while True:

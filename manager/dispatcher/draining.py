@@ -32,6 +32,11 @@ POLL_S = 0.03
 """How often a held order is looked at again."""
 
 
+def is_stopping(old: Task, new: Task) -> bool:
+    """Whether `new` is the first order to stop a running task."""
+    return old.desired_state <= TaskState.RUNNING < new.desired_state and new.status.state is TaskState.RUNNING
+
+
 class Progress(msgspec.Struct):
     """A node's stream. `signal`: due after a change for this node; `looked`: the index of the last comparison; `sent`:
     the index of the last message with networks; `acknowledged`: the highest index confirmed by the node."""
@@ -80,8 +85,7 @@ class Draining:
         Args:
             nodes: the present nodes; a node without a stream can't acknowledge anything, and is waited for as well.
         """
-        stops = old is not None and old.desired_state <= TaskState.RUNNING < new.desired_state
-        if not stops or not new.networks or new.status.state is not TaskState.RUNNING:
+        if old is None or not is_stopping(old, new) or not new.networks:
             self._forget(new.id)
             return False
         since = self._since.setdefault(new.id, now_s)

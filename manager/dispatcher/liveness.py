@@ -1,8 +1,8 @@
 """Overdue nodes. Pure bookkeeping on monotonic seconds.
 
 A node is down after period times grace without a heartbeat. A new leader has heard nobody yet: it grants every node a
-full grace before any judgement. Time in which the manager itself was away (stopped, starved, its machine asleep) counts
-against nobody.
+full grace before any judgement, except the leader before it, whose silence it knows from Raft. Time in which the
+manager itself was away (stopped, starved, its machine asleep) counts against nobody.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ class Liveness:
 
     def heard(self, node_id: str, now: float, period_s: float) -> None:
         self._deadlines[node_id] = now + period_s * GRACE
+
+    def silent_for(self, node_id: str, silent_s: float, now: float, period_s: float) -> None:
+        """The node's timeout has been running for `silent_s`. It keeps one period to connect to this leader."""
+        self._deadlines[node_id] = now + max(period_s * GRACE - silent_s, period_s)
 
     def forget(self, node_id: str) -> None:
         self._deadlines.pop(node_id, None)

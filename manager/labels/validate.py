@@ -13,7 +13,7 @@ from api.types.swarm import ServiceSpec
 from api.wire import publishing, runoptions
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
-from manager.labels import availability, canary, dependson
+from manager.labels import availability, canary, dependson, stopdelay
 from manager.labels.definitions import MESH, REBALANCE, VOLUMES, check_mesh, check_volumes, moves_a_minute
 
 
@@ -38,6 +38,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(autoscaling.SCALE, autoscaling.check_scale, level=2),
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
     ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
+    ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
 )
 
 

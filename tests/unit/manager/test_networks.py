@@ -460,14 +460,14 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     over = task("u", "10.1.0.4", state=TaskState.FAILED, desired_state=TaskState.SHUTDOWN)
     store, truth = await told(ending, over)
     draining = Draining(100.0)
-    orders = AssignmentSet("n1", truth, draining)
+    orders = AssignmentSet("n1", truth, draining, store.clock.now_ns)
     first = orders.complete(store.view(), 100.0)
     assert {each.id: each.desired_state for each in first.update_tasks} == {
         "t": TaskState.RUNNING, "u": TaskState.SHUTDOWN,
     }  # fmt: skip
     (entry,) = first.update_services
     assert [each.serving for each in entry.tasks] == [False], "it has left the tables already"
-    assert orders.held
+    assert orders.retry_s is not None
     assert orders.next(store.view(), 101.0) == []
     for node_id in ("n1", "n2"):
         progress = draining.open(node_id)
@@ -475,4 +475,4 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     assert orders.next(store.view(), 101.1) == []
     (change,) = orders.next(store.view(), 101.1 + LINGER_S)
     assert [(each.id, each.desired_state) for each in change.update_tasks] == [("t", TaskState.SHUTDOWN)]
-    assert not orders.held
+    assert orders.retry_s is None
