@@ -73,12 +73,13 @@ def become(user: int) -> None:
     _reduce(())
 
 
-def renounce(user: int, root: str, *, network: bool) -> None:
+def renounce(user: int, root: str, *, network: bool, outlives: bool = False) -> None:
     """Go on as `user` and the group of this number, without any capability, with `root` as the only directory, and
-    without new processes or threads. The process dies with its parent. Call before the process has a second thread.
+    without new processes or threads. Call before the process has a second thread.
 
     Args:
         network: new sockets reach what the host reaches. Otherwise they reach nothing; open sockets go on.
+        outlives: otherwise the process dies with its parent.
 
     Raises OSError.
     """
@@ -91,6 +92,8 @@ def renounce(user: int, root: str, *, network: bool) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
     become(user)
+    if outlives:
+        return
     # Last, because a change of the user clears the signal.
     check(libc.prctl(_SET_DEATH_SIGNAL, signal.SIGKILL, 0, 0, 0), "prctl")
     if os.getppid() != parent:

@@ -12,6 +12,7 @@ import json
 import logging
 import os
 import socket
+import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
@@ -51,6 +52,7 @@ class Unprivileged:
         connected: Callable[[socket.socket], None],
         *,
         network: bool = False,
+        outlives: bool = False,
     ) -> None:
         """
         Args:
@@ -59,11 +61,14 @@ class Unprivileged:
             connected: called with the daemon's end of the connection to each new process. It may watch the connection
                 with `add_reader` and `add_writer`, and leaves the end of both to this class.
             network: the process may open sockets of its own.
+            outlives: the process is not killed when the daemon dies. It must exit by itself.
         """
         self._user = user
         self._module = module
         self._root = run / "empty"
         self._network = network
+        self._outlives = outlives
+        self._leave_running = False
         self._connected = connected
         self._name = user.name.lower()
         self._owner = TaskOwner(f"unprivileged {self._name}")
@@ -73,7 +78,8 @@ class Unprivileged:
         self._root.mkdir(parents=True, exist_ok=True, mode=0o555)
         self._owner.spawn(self._keep_running(sockets, options or {}), name="process")
 
-    async def close(self) -> None:
+    async def close(self, *, leave_running: bool = False) -> None:
+        self._leave_running = leave_running
         await self._owner.close()
 
     async def _keep_running(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
@@ -94,8 +100,9 @@ class Unprivileged:
     async def _run(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
         """Until the process has ended. Raises OSError."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with ours:
-            with theirs:
+        errors, their_errors = socket.socketpair()
+        with ours, errors:
+            with theirs, their_errors:
                 passed = [theirs.fileno(), *(each.fileno() for each in sockets)]
                 given = {
                     "path": [path or os.getcwd() for path in sys.path],
@@ -105,33 +112,37 @@ class Unprivileged:
                     "user": self._user,
                     "root": str(self._root),
                     "network": self._network,
+                    "outlives": self._outlives,
                     "options": dict(options),
                 }
-                process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-I", "-S", str(PROGRAM), self._name, json.dumps(given)),
+                # Not asyncio's subprocess, which kills its process when the event loop ends.
+                process = subprocess.Popen(  # noqa: ASYNC220 - as quick as asyncio's
+                    (sys.executable, "-I", "-S", str(PROGRAM), self._name, json.dumps(given)),
                     pass_fds=passed,
-                    stdin=asyncio.subprocess.DEVNULL,
-                    stdout=asyncio.subprocess.DEVNULL,
-                    stderr=asyncio.subprocess.PIPE,
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.DEVNULL,
+                    stderr=their_errors.fileno(),
                     env=_ENVIRONMENT,
                     cwd="/",
                     start_new_session=True,  # Ctrl-C in a terminal is for the daemon
                 )
+            loop = asyncio.get_running_loop()
             try:
                 ours.setblocking(False)
+                errors.setblocking(False)
                 self._connected(ours)
-                assert process.stderr is not None
-                while text := await process.stderr.read(READ_BYTES):
+                while text := await loop.sock_recv(errors, READ_BYTES):
                     self._log(text.decode(errors="replace"))
-                status = await process.wait()
+                status = await asyncio.to_thread(process.wait)
                 log.error("process has ended, another one is started name=%s status=%d", self._name, status)
             finally:
-                loop = asyncio.get_running_loop()
                 loop.remove_reader(ours.fileno())
                 loop.remove_writer(ours.fileno())
-                if process.returncode is None:
+                if self._leave_running:
+                    process.returncode = 0  # or Popen warns about a process that still runs
+                elif process.returncode is None:
                     process.kill()
-                    await process.wait()
+                    await asyncio.to_thread(process.wait)
 
     def _log(self, text: str) -> None:
         """Lines begin with their level. Lines of a traceback don't."""

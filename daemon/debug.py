@@ -8,6 +8,7 @@ from api.server.routers.debug import (
     MemberCheck,
     NetworkCheck,
     NodeCheck,
+    PeerCheck,
     RootCaStatus,
     ServiceMoves,
     TaskMove,
@@ -36,6 +37,12 @@ class Debug:
             network_lag=self._networks.lag,
             managers=[],
             clocks={},
+            peers=[
+                PeerCheck(
+                    addr=peer.node, port=peer.port, state=str(peer.reachability or "unknown"), path_mtu=peer.path_mtu
+                )
+                for peer in self._networks.prober.peers()
+            ],
         )
         try:
             manager = self._swarm.manager()

@@ -45,6 +45,7 @@ from worker.agent.description import MEMINFO, describe, memory_bytes
 from worker.engine.events.bus import Subscription
 from worker.engine.images.views import count_images
 from worker.engine.logs.drivers.options import DRIVERS
+from worker.engine.networks.probes.pathmtu import SIZES
 from worker.engine.pluginclient.protocol import LOG
 from worker.engine.runtime import scopes
 from worker.engine.runtime.host import Host, read_host
@@ -200,6 +201,7 @@ class System:
         return replace(
             describe(with_commit(), labels, plugins),
             encryption=encryption,
+            data_path_mtu=self._engine.networks.prober.path_mtu or SIZES[0],
             generic_resources=offered,
             service_options=self._config.allow_service_options,
         )

@@ -23,6 +23,8 @@ from lab.paths import DISK, ROOT, RUN, TOOLS, VENV_BIN, LabError, base_environme
 from lab.state import Distance, Engine, Host, Process, State, alive
 from lab.wait import until
 
+HOST_BIN = "/run/lab/bin"
+"""First on the engine's PATH."""
 REGISTRY_CONFIG = """\
 version: 0.1
 log: {level: warn, accesslog: {disabled: true}}
@@ -189,6 +191,16 @@ class Lab:
 
         self._change(off)
 
+    def shut_down(self, host: str, *, timeout_s: float = 60.0) -> None:
+        """An orderly shutdown: the engine is stopped as by systemd when the host goes down, then the power goes."""
+        stopping = (
+            f"mkdir -p /run/systemd/system {HOST_BIN} && cd {HOST_BIN} && "
+            "printf '#!/bin/sh\\necho stopping; exit 1\\n' >systemctl && chmod +x systemctl"
+        )
+        hosts.run_in(self.name, self.host(host), ["sh", "-c", stopping])
+        self.stop(host, timeout_s=timeout_s)
+        self.power_off(host)
+
     def stop(self, host: str, *, timeout_s: float = 20.0) -> None:
         """Stop the host's engine in good order (SIGTERM). Containers of shoald run on."""
         daemon = self.host(host).daemon
@@ -277,7 +289,8 @@ class Lab:
         argv = [*program, *launch.argv[1:]] if program else [*launch.argv]
         if env:  # set only inside the host, so that a preloaded library has no effect on the machine itself
             argv = ["env", *(f"{key}={value}" for key, value in env.items()), *argv]
-        self._set(name, daemon=hosts.start_in(self.name, self.host(name), argv, env=launch.env))
+        path = {"PATH": f"{HOST_BIN}:{(base_environment() | launch.env)['PATH']}"}
+        self._set(name, daemon=hosts.start_in(self.name, self.host(name), argv, env=launch.env | path))
 
     def _set(self, name: str, **fields: Process | None) -> None:
         def changed(state: State) -> State:

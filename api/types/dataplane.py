@@ -87,6 +87,11 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     """Empty on a network without IPv6."""
     hostname: str = ""
     """Chosen by the user for the container."""
+    pending: bool = False
+    """The task should run but is not serving, for instance until it is healthy. Only its own names resolve."""
+    node_down: bool = False
+    """The task was running when the managers lost its node, and no replacement runs yet. It is not `serving`, but
+    gets traffic from the nodes whose probes its node answers."""
 
 
 class OverlayPort(Record, frozen=True, kw_only=True):

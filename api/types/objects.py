@@ -99,6 +99,8 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     generic_resources: list[GenericResource] = []
     service_options: bool = False
     """Whether services may have options of `docker run` here (api.wire.runoptions)."""
+    data_path_mtu: int = 0
+    """The smallest MTU on the paths from this node to other nodes; 0 from earlier releases."""
 
 
 class NodeState(enum.StrEnum):

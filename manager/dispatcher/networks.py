@@ -33,12 +33,14 @@ from base.hostport import host_of
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.labels.definitions import LOCAL, MESH, PROXY
 from manager.spec import networks6
-from manager.spec.driveroptions import inner_mtu
+from manager.spec.driveroptions import BETWEEN_HOSTS, inner_mtu
 from manager.store.memory import Change
 from manager.store.view import View
 
 MTU_MIN = 68
 """The least that the kernel gives a link with IPv4."""
+PATH_MTU_MIN = 1200
+"""One node cannot lower the MTU of the whole swarm any further."""
 IPV6_BYTES = 20
 """By so much the headers between nodes are longer with IPv6."""
 
@@ -78,6 +80,7 @@ class NetworkState:
         """The labels of nodes that an entry's ports name, by the entry's key. Most entries have none."""
         self._known: dict[str, list[str]] = {}
         """Service id to the keys of its entries."""
+        self._path_mtu = BETWEEN_HOSTS
 
     def refresh(self, view: View, changes: Iterable[Change] | None) -> None:
         """Take in the changes; None: anything may have changed."""
@@ -85,6 +88,7 @@ class NetworkState:
             dirty = {service.id for service in view.all(Service)} | {task.service_id for task in view.all(Task)}
             dirty |= {attachment.id for attachment in view.all(Attachment)}
             dirty |= set(self._known)
+            self._derive_path_mtu(view)
             self.version += 1
         else:
             dirty = set()
@@ -104,6 +108,8 @@ class NetworkState:
             if old is not None and new is not None and _as_seen(old) == _as_seen(new):
                 return set()
             return {(new or old).service_id}
+        if change.table == "nodes" and _reported_mtu(change.old) != _reported_mtu(change.new):
+            self._derive_path_mtu(view)
         if change.table == "networks" or (change.table == "nodes" and self._moves_ingress_endpoint(change)):
             self.version += 1  # every node derives its own value from these
         elif change.table == "nodes" and keys_of(change.old) != keys_of(change.new):
@@ -112,6 +118,15 @@ class NetworkState:
             attachments = {attachment.id for attachment in view.attachments_on_node(change.id)}
             return attachments | {task.service_id for task in view.tasks_on_node(change.id)}
         return set()
+
+    def _derive_path_mtu(self, view: View) -> None:
+        """The smallest MTU that a node reports. A node of an earlier release reports none, and could not change the
+        MTU of running containers: then all networks keep the default."""
+        reported = [mtu for node in view.all(Node) if (mtu := _reported_mtu(node)) is not None]
+        smallest = min(reported, default=0)
+        mtu = min(max(smallest, PATH_MTU_MIN), BETWEEN_HOSTS) if smallest else BETWEEN_HOSTS
+        self.version += mtu != self._path_mtu
+        self._path_mtu = mtu
 
     def _moves_ingress_endpoint(self, change: Change) -> bool:
         """Whether other nodes hear of the change. Without published ports nobody hears of ingress sandboxes, and a
@@ -165,7 +180,8 @@ class NetworkState:
             if network.id not in needs.networks and not published:
                 continue
             cluster = view.cluster()
-            overlay_state = overlay(network, node, view.all(Node), cluster.wire.port if cluster is not None else 0)
+            port = cluster.wire.port if cluster is not None else 0
+            overlay_state = overlay(network, node, view.all(Node), port, self._path_mtu)
             if network.spec.ingress and self._named:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
@@ -188,16 +204,32 @@ def on_node(task: Task) -> bool:
     return task.status.state >= TaskState.ASSIGNED and not task.status.state.terminal
 
 
+def _reported_mtu(node: Node | None) -> int | None:
+    return node.description.data_path_mtu if node is not None and node.description is not None else None
+
+
 def _is_published(service: OverlayService) -> bool:
     return bool(service.ports or service.proxied or service.placed)
 
 
 def _as_seen(task: Task) -> object:
-    return (task.node_id, on_node(task), _serving(task), task.networks, task.status.container_id, task.service_id)
+    return (
+        task.node_id,
+        on_node(task),
+        _serving(task),
+        max(task.desired_state, TaskState.RUNNING),
+        task.networks,
+        task.status.container_id,
+        task.service_id,
+    )
 
 
 def _node_as_seen(node: Node | None) -> object:
-    return None if node is None else (underlay(node), node.status.state is NodeState.DOWN)
+    return None if node is None else (underlay(node), node.status.state is NodeState.DOWN, _is_drained(node))
+
+
+def _is_drained(node: Node) -> bool:
+    return node.spec.availability == "drain"
 
 
 def _ingress_endpoints_of(node: Node | None) -> list[tuple[str, NetworkAttachment]]:
@@ -270,6 +302,7 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
         address=attachment.address.partition("/")[0],
         node=underlay(node),
         serving=node.status.state is not NodeState.DOWN,
+        node_down=node.status.state is NodeState.DOWN,
         container_id=attachment.container_id,
         address6=_sixth(networks6.pair(network, attachment.address)) if network is not None else "",
     )
@@ -286,10 +319,14 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
 
 def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
     found: list[OverlayTask] = []
+    nodes = {task.id: node for task in tasks if (node := view.get(Node, task.node_id)) is not None}
+    up = {task_id for task_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
+    replaced = {task.slot for task in tasks if task.slot and task.id in up and _serving(task)}
     for task in tasks:
-        node = view.get(Node, task.node_id)
+        node = nodes.get(task.id)
         if node is None:
             continue
+        awaits_replacement = not gone and task.slot not in replaced and _runs_on_lost_node(task, node)
         for attachment in task.networks:
             if attachment.network_id == network_id and attachment.addresses:
                 found.append(
@@ -298,13 +335,21 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
                         name=task.name,
                         address=attachment.addresses[0].partition("/")[0],
                         node=underlay(node),
-                        serving=not gone and _serving(task) and node.status.state is not NodeState.DOWN,
+                        serving=task.id in up and _serving(task),
+                        pending=task.id in up and task.desired_state <= TaskState.RUNNING and not _serving(task),
+                        node_down=awaits_replacement,
                         container_id=task.status.container_id,
                         address6=_sixth(attachment.addresses[1:]),
                         hostname=_hostname(task, node),
                     )
                 )
     return sorted(found, key=lambda task: task.address)
+
+
+def _runs_on_lost_node(task: Task, node: Node) -> bool:
+    """Whether the task may still serve although its node is down, and the user has not asked for its removal."""
+    removed = task.desired_state > TaskState.SHUTDOWN or (not task.slot and _is_drained(node))
+    return node.status.state is NodeState.DOWN and task.status.state is TaskState.RUNNING and not removed
 
 
 def _hostname(task: Task, node: Node) -> str:
@@ -331,8 +376,10 @@ def _ports(service: Service) -> list[OverlayPort]:
     ]
 
 
-def overlay(network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int = 0) -> Overlay:
-    """A network as seen by this node. `port`: between nodes."""
+def overlay(
+    network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int = 0, path_mtu: int = BETWEEN_HOSTS
+) -> Overlay:
+    """A network as seen by this node. `port`, `path_mtu`: between nodes."""
     options = network.spec.driver_configuration.options
     six = network.pool6
     return Overlay(
@@ -342,7 +389,7 @@ def overlay(network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int 
         pools=[OverlayPool(subnet=pool.subnet, gateway=pool.gateway) for pool in network.pools],
         local=underlay(node),
         mtu=max(
-            inner_mtu(network.spec) - (IPV6_BYTES if ":" in underlay(node) else 0),
+            inner_mtu(network.spec, path_mtu) - (IPV6_BYTES if ":" in underlay(node) else 0),
             networks6.MTU_MIN if six is not None else MTU_MIN,
         ),
         internal=network.spec.internal,

@@ -14,11 +14,11 @@ VXLAN_BYTES: Final = 50
 VNI_MAX: Final = 2**24 - 1
 
 
-def inner_mtu(spec: NetworkSpec) -> int:
+def inner_mtu(spec: NetworkSpec, path_mtu: int = BETWEEN_HOSTS) -> int:
     """The MTU of the containers' links. The option names that of the network between the hosts, as with dockerd; the
-    headers of VXLAN and ESP need space there. ESP pads to four bytes."""
+    headers of VXLAN and ESP need space there. ESP pads to four bytes. `path_mtu` applies without the option."""
     options = spec.driver_configuration.options
-    mtu = int(options.get(OPTION_MTU, BETWEEN_HOSTS)) - VXLAN_BYTES
+    mtu = int(options.get(OPTION_MTU, path_mtu)) - VXLAN_BYTES
     return (mtu - OVERHEAD_BYTES) // 4 * 4 if is_requested(options) else mtu
 
 

@@ -63,7 +63,7 @@ asyncio.run(main())
 os._exit(0)
 """
 CLIENT = """
-import asyncio, json, sys, threading, time
+import asyncio, json, socket, sys, threading, time
 plan = json.loads(sys.argv[1])
 good, bad, slowest, begun, told = 0, [], 0.0, time.monotonic(), threading.Event()
 def listen():
@@ -75,9 +75,21 @@ async def ask(reader, writer):
     head = (await reader.readuntil(b"\\r\\n\\r\\n")).lower()
     await reader.readexactly(int(head.partition(b"content-length: ")[2].split()[0]))
     return b"connection: close" in head
+async def resolve(name):
+    if name[0].isdigit():
+        return name
+    labels = b"".join(bytes([len(label)]) + label for label in name.encode().split(b"."))
+    query, loop = b"id\\1\\0\\0\\1" + bytes(6) + labels + b"\\0\\0\\1\\0\\1", asyncio.get_running_loop()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as server:
+        server.connect(("127.0.0.11", 53))
+        server.send(query)
+        response = await loop.sock_recv(server, 512)
+    if not response[7]:
+        raise LookupError(name)
+    return socket.inet_ntoa(response[-4:])
 async def turn(target, kept):
     if not kept:
-        kept[:] = await asyncio.open_connection(*target)
+        kept[:] = await asyncio.open_connection(await resolve(target[0]), target[1])
     if await ask(*kept) or not plan["keep"]:
         kept.pop().close()
         kept.clear()
@@ -109,7 +121,7 @@ print(json.dumps({"good": good, "bad": bad, "slowest_s": slowest, "per_s": good 
 
 def app(lab: Lab, name: str, *args: str, replicas: int, proxied: bool = False) -> None:
     """A service of the strict application; all hosts get its image."""
-    for host in HOSTS:
+    for host in (host for host in HOSTS if host in lab.state().hosts):
         docker = cli(lab, host)
         if not docker.ok("image", "ls", "-q", IMAGE):
             made = docker.ok("create", "busybox").strip()
@@ -136,7 +148,8 @@ class Load:
     ) -> None:
         """
         Args:
-            targets: (address, port), turn by turn.
+            targets: (address, port), turn by turn. With `inside`, the address may be a name: each new connection
+                looks it up once, without a retry.
             keep: connections are kept as long as the server likes.
             inside: ask from the network namespace of this process of the host.
         """

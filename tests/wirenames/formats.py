@@ -36,7 +36,6 @@ from worker.engine.logs import jsonfile
 from worker.engine.logs.entries import LogLine
 from worker.engine.logs.reader import Cursor
 from worker.engine.networks import model as networks
-from worker.engine.networks.dns import lookup
 from worker.engine.networks.overlay import esp
 from worker.engine.networks.proxy import channel, client, main
 from worker.engine.networks.proxy.table import Entry
@@ -63,8 +62,6 @@ ENGINE_TABLES = {
 FILES_AND_MESSAGES = {
     "backup": backup.Backup,
     "build cache mount": cachemounts.CacheMountInfo,
-    "dns query": lookup.LookupRequest,
-    "dns response": lookup.LookupResponse,
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,

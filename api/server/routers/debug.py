@@ -66,6 +66,18 @@ class MemberCheck(Api, kw_only=True):
     """Unacknowledged entries of the log."""
 
 
+class PeerCheck(Api, kw_only=True):
+    """The overlay data path to another node."""
+
+    addr: str
+    port: int
+    """UDP."""
+    state: str
+    """`responds`, `silent` (has responded before), `no-contact` or `unknown`."""
+    path_mtu: int
+    """0 while unknown."""
+
+
 class NodeCheck(Api, kw_only=True):
     """The node's state in its swarm; nothing is looked up or changed for this answer."""
 
@@ -77,6 +89,8 @@ class NodeCheck(Api, kw_only=True):
     """Empty except on the leader."""
     clocks: dict[str, float]
     """On the leader: by how many ms each node's clock is ahead, by node id."""
+    peers: list[PeerCheck] = []
+    """The nodes that share an overlay network with this one."""
 
 
 class DebugBackend(Protocol):

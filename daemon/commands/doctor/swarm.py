@@ -10,6 +10,7 @@ from api.server.routers.debug import NodeCheck
 from api.types.overview import Problem
 from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
+from daemon.commands.doctor import datapath
 from daemon.commands.doctor.findings import Finding, fault, ok, warning
 
 SLOW_S = 0.5
@@ -78,6 +79,8 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
             f"this node's networks are {facts.check.network_lag} entries behind what its managers said",
             "shoald debug network-check repairs them, and says what can't be",
         )
+    if facts.check is not None:
+        yield from datapath.judge(facts.check.peers)
     if facts.nodes:
         yield from _judged(facts)
 

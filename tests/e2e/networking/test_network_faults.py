@@ -16,8 +16,9 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab
+from lab.wait import until
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
-from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, rounds, wait_published, web
+from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 
 pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
@@ -108,6 +109,15 @@ def test_random_task_kills_leave_no_dead_backend(served: Lab) -> None:
     wait_true(served, NET, timeout_s=HEALED_S)
 
 
+def wait_avoided(lab: Lab, host: str, others: int) -> None:
+    """Until m1 resolves `tasks.web` to the tasks of all other hosts, and reaches them."""
+    container, _ = client(lab, "m1")
+    until(
+        lambda: len(resolve(lab, "m1", container, "tasks.web")) == others, timeout_s=HEALED_S, what=f"{host} to leave"
+    )
+    assert cross(lab, "m1", resolve(lab, "m1", container, "tasks.web")) == []
+
+
 @pytest.mark.parametrize(
     "ports", [pytest.param((VXLAN,), id="vxlan"), pytest.param((CONTROL,), id="control"),
               pytest.param((VXLAN, CONTROL), id="both", marks=long_only)],
@@ -121,8 +131,7 @@ def test_a_node_with_blocked_ports(served: Lab, ports: tuple[str, ...]) -> None:
             begun = time.monotonic()
             cli(served).ok("service", "scale", "web=7")
             if ports == (VXLAN,):
-                wait_running(served, "web", 7)
-                wait_true(served, NET, timeout_s=FOLLOW_S, connect=False, final=False, follow=True)
+                wait_avoided(served, "w1", 7 - wait_running(served, "web", 7)["w1"])
             if ports == (CONTROL,):  # what w1 knows leads to tasks that run on
                 assert cross(served, "w1", set().union(*before.vips.values())) == []
             time.sleep(max(0, seconds - (time.monotonic() - begun)))

@@ -88,6 +88,7 @@ def test_names_are_asked_for_as_they_are_written() -> None:
 def test_a_long_answer_is_cut_on_udp_and_whole_on_tcp() -> None:
     cut = reply("many")
     assert cut.flags & dns.flags.TC
+    assert len(set(texts(cut))) == 30, "as many as fit into 512 bytes"
     whole = reply("many", udp=False)
     assert not whole.flags & dns.flags.TC
     assert len(texts(whole)) == 199

@@ -26,6 +26,7 @@ from api.types.dataplane import (
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from lab.wait import until
 from tests.support.overlay_state import HERE, THERE, overlay, service, task
+from worker.engine.networks.dns.swarmnames import OverlayNames
 from worker.engine.networks.endpoints import overlay_endpoint
 from worker.engine.networks.firewall.rules import ANY, ANY6
 from worker.engine.networks.firewall.watch import Change, changes
@@ -55,8 +56,15 @@ def state(*services: OverlayService, networks: tuple[Overlay, ...] = ()) -> Over
     return made
 
 
+def names_of(held: OverlayState) -> OverlayNames:
+    names = OverlayNames()
+    for each in held.services.values():
+        names.add(each)
+    return names
+
+
 def test_names_lead_to_what_serves() -> None:
-    names = state(service(task(3), task(4, THERE), task(5, serving=False))).names
+    names = names_of(state(service(task(3), task(4, THERE), task(5, serving=False))))
     assert names.lookup("net", "WEB") == ["10.1.0.2"]
     assert names.lookup("net", "www") == ["10.1.0.2"]
     assert names.lookup("net", "tasks.web") == ["10.1.0.3", "10.1.0.4"]
@@ -72,7 +80,7 @@ def test_tasks_are_found_by_alias_and_by_their_host_names() -> None:
     named = [
         replace(task(number), hostname=name) for number, name in ((3, "MQ-1"), (4, "mq-2"), (5, "mq-2"), (6, "web"))
     ]
-    names = state(service(*named)).names
+    names = names_of(state(service(*named)))
     assert names.lookup("net", "tasks.www") == names.lookup("net", "tasks.web")
     assert names.lookup("net", "mq-1") == ["10.1.0.3"]
     assert names.lookup("net", "mq-2") == ["10.1.0.4", "10.1.0.5"]
@@ -80,7 +88,7 @@ def test_tasks_are_found_by_alias_and_by_their_host_names() -> None:
 
 
 def test_a_known_name_without_tasks_is_an_empty_answer() -> None:
-    names = state(service(vip="")).names
+    names = names_of(state(service(vip="")))
     assert names.lookup("net", "web") == []
     assert names.lookup("net", "tasks.web") == []
 
@@ -109,7 +117,7 @@ def test_what_a_complete_message_leaves_out_is_gone() -> None:
     held = state(service(task(3)), networks=(overlay(), overlay("two")))
     effect = held.apply(OverlayChange(index=9, complete=True, update=[overlay("two")]))
     assert set(effect.removed) == {"net"}
-    assert held.names.lookup("net", "web") is None
+    assert names_of(held).lookup("net", "web") is None
     assert (list(held.networks), dict(held.services)) == (["two"], {})
 
 
@@ -173,11 +181,11 @@ def test_ipv6_addresses_stand_beside_the_others() -> None:
     virtual = replace(service(here, there), vip6="fd00:77::a01:2")
     held = state(virtual, service(there, vip="", name="rr"), networks=(overlay(pool6=six),))
     both = ["10.1.0.3", "fd00:77::a01:3", "10.1.0.4", "fd00:77::a01:4"]
-    assert held.names.lookup("net", "tasks.web") == both
-    assert held.names.lookup("net", "rr") == both[2:]
-    assert held.names.lookup("net", "web.3.t3") == both[:2]
-    assert held.names.lookup("net", "web") == ["10.1.0.2", "fd00:77::a01:2"]
-    assert [held.names.reverse("net", f"fd00:77::a01:{n}") for n in (2, 3)] == ["web", "web.3.t3"]
+    assert names_of(held).lookup("net", "tasks.web") == both
+    assert names_of(held).lookup("net", "rr") == both[2:]
+    assert names_of(held).lookup("net", "web.3.t3") == both[:2]
+    assert names_of(held).lookup("net", "web") == ["10.1.0.2", "fd00:77::a01:2"]
+    assert [names_of(held).reverse("net", f"fd00:77::a01:{n}") for n in (2, 3)] == ["web", "web.3.t3"]
     assert held.peers("net") == dict.fromkeys(both[2:], THERE)
     assert held.backends(["net"]) == {"10.1.0.2": (both[0], both[2]), "fd00:77::a01:2": (both[1], both[3])}
     effect = held.apply(OverlayChange(index=6, update_services=[replace(virtual, tasks=[here])]))

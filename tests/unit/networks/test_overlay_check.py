@@ -16,8 +16,13 @@ from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.esp import Esp
+from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.store import NetworkStore
+
+
+def standby(directory: Path) -> Standby:
+    return Standby(directory / "overlay", directory / "lock")
 
 
 async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Path) -> None:
@@ -33,7 +38,8 @@ async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Pa
             held.clear()
         return found
 
-    overlays = Overlays(cast(Any, None), tmp_path / "overlay", cast(Any, None), sandboxes, Esp(tmp_path, SystemClock()))
+    esp = Esp(tmp_path, SystemClock())
+    overlays = Overlays(cast(Any, None), tmp_path / "overlay", cast(Any, None), sandboxes, esp, standby(tmp_path))
     overlays._clients["s1"] = {}
     try:
         (failure,) = (await overlays.check()).failures
@@ -49,7 +55,9 @@ async def test_an_encrypted_network_sends_nothing_where_nodes_have_ipv6(tmp_path
     """The policies of encryption know IPv4 alone, so the network would be in clear."""
     pools = [OverlayPool(subnet="10.1.0.0/24", gateway="10.1.0.1")]
     closed = Overlay(id="net", name="closed", vni=300, pools=pools, local="fd00::1", encrypted=True)
-    overlays = Overlays(cast(Any, None), tmp_path, cast(Any, None), list, Esp(tmp_path, SystemClock()))
+    overlays = Overlays(
+        cast(Any, None), tmp_path, cast(Any, None), list, Esp(tmp_path, SystemClock()), standby(tmp_path)
+    )
     overlays.state.networks["net"] = closed
     try:
         with pytest.raises(NotSupported, match="network closed is encrypted, which needs IPv4"):
@@ -79,7 +87,9 @@ async def test_a_change_of_the_managers_waits_for_no_namespace(
     )
     held = [sandbox] if slow == "ensure" else []
     (tmp_path / "net").touch()
-    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: held, Esp(tmp_path, SystemClock()))
+    overlays = Overlays(
+        _Records(), tmp_path, NetworkStore(), lambda: held, Esp(tmp_path, SystemClock()), standby(tmp_path)
+    )
     if slow == "ensure":
         overlays.state.networks["net"] = _network("net")
     try:
@@ -116,7 +126,9 @@ async def test_a_removed_network_goes_in_the_background_but_before_the_next_of_i
     sandbox = SandboxRecord(
         id="s1", container_id="c1", container_name="web.1", mode="new", netns="", directory="", endpoints=(place,)
     )
-    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: [sandbox], Esp(tmp_path, SystemClock()))
+    overlays = Overlays(
+        _Records(), tmp_path, NetworkStore(), lambda: [sandbox], Esp(tmp_path, SystemClock()), standby(tmp_path)
+    )
     overlays.state.networks["old"] = _network("old")
     (tmp_path / "old").touch()
     try:
@@ -156,7 +168,9 @@ async def test_encryption_stays_while_a_container_joins_a_network_that_goes(tmp_
         async def clear(self) -> None:
             cleared.append(True)
 
-    overlays = Overlays(_Records(), tmp_path, NetworkStore(), lambda: held, Keys(tmp_path / "keys", SystemClock()))
+    overlays = Overlays(
+        _Records(), tmp_path, NetworkStore(), lambda: held, Keys(tmp_path / "keys", SystemClock()), standby(tmp_path)
+    )
     try:
         await overlays.check()
         assert not cleared

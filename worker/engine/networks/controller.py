@@ -33,8 +33,10 @@ from worker.engine.networks.overlay.attachments import Attachments, Managers
 from worker.engine.networks.overlay.dataplane import DataPlane
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.ingress import Ingress
+from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.overlays import Overlays, Report
 from worker.engine.networks.predefined import Predefined
+from worker.engine.networks.probes.prober import Prober
 from worker.engine.networks.sandbox import views
 from worker.engine.networks.sandbox.attach import Attacher
 from worker.engine.networks.sandbox.connect import LiveEndpoints
@@ -81,10 +83,12 @@ class NetworkController:
         )
         self._records = records
         self._esp = Esp(exec_root / "esp.keys", clock)
-        self._overlays = Overlays(records, exec_root / "overlay", self._catalog, self._sandbox_store.all, self._esp)
+        overlays = exec_root / "overlay"
+        standby = Standby(overlays, data_root / "lock")
+        self._overlays = Overlays(records, overlays, self._catalog, self._sandbox_store.all, self._esp, standby)
         self._attachments = Attachments(self._catalog, self._overlays.state, self._sandbox_store.all, self)
         self._resolver = EmbeddedResolver(self._catalog, self._sandbox_store, self._config, self._overlays, exec_root)
-        self._resolver_files = ResolverFiles(self._config, self._sandbox_store.all)
+        self._resolver_files = ResolverFiles(self._config, self._sandbox_store.all, self._resolver.refresh)
         self._leaving = Releaser(deps)
         self._predefined = Predefined(deps)
         self._administration = NetworkService(deps, self._leaving)
@@ -106,6 +110,8 @@ class NetworkController:
             exec_root / "relay",
         )
         self._data_plane = DataPlane(self._overlays, self._mesh, self._kernel.rules)
+        self.leave_load_balancers = self._data_plane.leave_load_balancers
+        self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root / "path-mtu")
 
     # --- life -------------------------------------------------------------------------------------------------
 
@@ -128,6 +134,7 @@ class NetworkController:
         await self._resolver_files.close()
         await self._resolver.close()
         await self._owner.close()
+        await self.prober.close()
         await self._data_plane.close()
         if self._config.remove_bridge:
             await self._predefined.take_along()
@@ -238,6 +245,8 @@ class NetworkController:
         """See `interfaces.Networks.expect`."""
         if request.userns is None and request.mode != model.HOST and not request.mode.startswith("container:"):
             self._kernel.spares.expect()
+        if request.mode not in ("", "default", model.BRIDGE, model.HOST, model.NONE) and ":" not in request.mode:
+            self._resolver.expect()
 
     async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None] = lambda _: None) -> Sandbox:
         """See `interfaces.Networks.attach`."""
@@ -273,6 +282,7 @@ class NetworkController:
         await self._overlays.take_up()
         await self._mesh.refresh()
         self._data_plane.start()
+        self.prober.start()
         self._resolver_files.start()
 
     async def rename(self, container_id: str, name: str) -> None:

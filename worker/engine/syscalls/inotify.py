@@ -17,9 +17,38 @@ import msgspec
 
 from base.libc import check, libc
 
-_MODIFY, _MOVED_TO, _CREATE = 0x002, 0x080, 0x100
+_MODIFY, _MOVED_TO, _CREATE, _DELETE = 0x002, 0x080, 0x100, 0x200
 _EVENT = struct.Struct("iIII")
 READ_BYTES = 64 * 1024
+
+
+def watch_removals(directory: Path) -> int:
+    """A descriptor that is readable when a file of the directory has been removed. Raises OSError."""
+    descriptor = check(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+    try:
+        check(libc.inotify_add_watch(descriptor, os.fsencode(directory), _DELETE))
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def removed_names(descriptor: int) -> list[str]:
+    """For a descriptor of `watch_removals`: the files removed since the last call."""
+    return [name for _, name in _read_events(descriptor) if name]
+
+
+def _read_events(descriptor: int) -> Iterator[tuple[int, str]]:
+    """(number of the watch, file name)"""
+    try:
+        data = os.read(descriptor, READ_BYTES)
+    except BlockingIOError:
+        return
+    at = 0
+    while at + _EVENT.size <= len(data):
+        number, _, _, length = _EVENT.unpack_from(data, at)
+        at += _EVENT.size + length
+        yield number, os.fsdecode(data[at - length : at].rstrip(b"\0"))
 
 
 class _Watch(msgspec.Struct):
@@ -82,16 +111,7 @@ class Directories:
             self._fd = -1
 
     def _changed(self) -> None:
-        try:
-            data = os.read(self._fd, READ_BYTES)
-        except BlockingIOError:
-            return
-        numbers = set()
-        at = 0
-        while at + _EVENT.size <= len(data):
-            number, _, _, length = _EVENT.unpack_from(data, at)
-            numbers.add(number)
-            at += _EVENT.size + length
+        numbers = {number for number, _ in _read_events(self._fd)}
         for watch in self._watches.values():
             if watch.number in numbers or -1 in numbers:  # -1: the queue was full, and some events were dropped
                 for event in watch.readers:

@@ -1,14 +1,13 @@
-"""The DNS servers of containers. Each answers with names of the swarm and of this host, on the container's networks
-only."""
+"""Keeps the DNS process up to date with the containers of this host and the services of the swarm."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.dns.files import upstreams
-from worker.engine.networks.dns.lookup import LookupRequest, LookupResponse
+from worker.engine.networks.dns.files import host_servers, upstreams
+from worker.engine.networks.dns.protocol import SetContainer, SetService
 from worker.engine.networks.dns.serverlink import DnsServers
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay.overlays import Overlays
@@ -27,51 +26,50 @@ class EmbeddedResolver:
         self._sandbox_store = sandboxes
         self._config = config
         self._overlays = overlays
-        self._servers = DnsServers(run)
+        self._host_servers = host_servers(config)
+        self._servers = DnsServers(run, run / "netns", self._update_all, self.refresh)
+        overlays.on_services = lambda keys: self._servers.update(keys, self._service)
+        sandboxes.on_change = lambda container_id: self._servers.update((container_id,), self._container)
+        self.begin_handover = self._servers.begin_handover
+        self.finish_handover = self._servers.finish_handover
+
+    def expect(self) -> None:
+        """A container will need the DNS process soon."""
+        with suppress(OSError):  # the container's start reports it
+            self._servers.start_process()
 
     async def serve(self, record: SandboxRecord) -> None:
         """Start a server in the sandbox's namespace, in place of an earlier server."""
-        container_id = record.container_id
-        await self._servers.start(record.id, Path(record.netns), lambda request: self._respond(container_id, request))
+        await self._servers.start(record.container_id, Path(record.netns))
 
     async def stop(self, record: SandboxRecord) -> None:
         """Idempotent."""
-        await self._servers.stop(record.id)
+        if record.owned:
+            await self._servers.stop(Path(record.netns))
 
     async def withdraw(self, record: SandboxRecord) -> None:
         """Stop the server of a container that runs on without a DNS server. Idempotent."""
-        await self._servers.withdraw(record.id, Path(record.netns))
+        await self._servers.withdraw(Path(record.netns))
+
+    def refresh(self) -> None:
+        """Update the containers' upstream servers if those of the host have changed."""
+        if (now := host_servers(self._config)) != self._host_servers:
+            self._host_servers = now
+            self._servers.update(self._sandbox_store.by_container(), self._container)
 
     async def close(self) -> None:
         await self._servers.close()
 
-    def _respond(self, container_id: str, request: LookupRequest) -> LookupResponse:
-        addresses = self._lookup(container_id, request.name) if request.name else None
-        name = self._reverse(container_id, request.address) if request.address else None
-        known = addresses is not None or name is not None
-        return LookupResponse(request.number, addresses, name, [] if known else list(self._upstreams(container_id)))
+    def _update_all(self) -> None:
+        self._servers.update(self._overlays.state.services, self._service)
+        self._servers.update(self._sandbox_store.by_container(), self._container)
 
-    def _named(self, container_id: str) -> SandboxRecord | None:
-        """The container's endpoint now; none on the default bridge, where containers have no names."""
-        now = self._sandbox_store.get(container_id)
-        return now if now is not None and sandbox_plan.needs_dns(now, self._catalog) else None
+    def _service(self, key: str) -> SetService:
+        return SetService(key, self._overlays.state.services.get(key))
 
-    def _lookup(self, container_id: str, name: str) -> list[str] | None:
-        now = self._named(container_id)
-        if now is None:
-            return None
-        # The managers' response counts first. This host alone knows a task that is just starting.
-        found = self._overlays.lookup(now, name)
-        return found or self._sandbox_store.names.lookup(now, name) or found
-
-    def _reverse(self, container_id: str, address: str) -> str | None:
-        now = self._named(container_id)
-        if now is None:
-            return None
-        return self._overlays.reverse(now, address) or self._sandbox_store.names.reverse(now, address)
-
-    def _upstreams(self, container_id: str) -> Sequence[str]:
-        now = self._sandbox_store.get(container_id)
-        if now is None or now.way_out is None:
-            return ()
-        return upstreams(now, self._config)
+    def _container(self, container_id: str) -> SetContainer:
+        record = self._sandbox_store.get(container_id)
+        if record is None:
+            return SetContainer(container_id, None)
+        servers = upstreams(record, self._config) if record.embedded_dns and record.way_out is not None else ()
+        return SetContainer(container_id, record, sandbox_plan.needs_dns(record, self._catalog), tuple(servers))

@@ -1,7 +1,6 @@
 """Updates running containers when the host's name servers change, for instance because a VPN has started.
 
-The embedded DNS reads the host's servers for each question. This module updates the resolv.conf of all other
-containers.
+This module updates the containers' resolv.conf files, and tells the embedded DNS.
 """
 
 from __future__ import annotations
@@ -25,7 +24,10 @@ and costs a few microseconds."""
 class ResolverFiles:
     """The resolv.conf files of all running containers."""
 
-    def __init__(self, config: NetworkConfig, sandboxes: Callable[[], Iterable[SandboxRecord]]) -> None:
+    def __init__(
+        self, config: NetworkConfig, sandboxes: Callable[[], Iterable[SandboxRecord]], changed: Callable[[], None]
+    ) -> None:
+        self._changed = changed
         self._config = config
         self._sandboxes = sandboxes
         self._owner = TaskOwner("resolver-files")
@@ -43,6 +45,7 @@ class ResolverFiles:
         while True:
             if (now := host_servers(self._config)) != seen:
                 seen = now
+                self._changed()
                 self._write()
             await asyncio.sleep(LOOK_S)
 

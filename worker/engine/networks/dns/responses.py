@@ -29,6 +29,8 @@ TTL_S = 5
 UDP_BYTES_MIN = 512
 MESSAGE_BYTES_MAX = 65535
 _HEADER_BYTES = 12
+_RECORD_BYTES = 12
+"""Of a record with a compressed name, without its data."""
 
 
 class Reply(msgspec.Struct, frozen=True):
@@ -93,7 +95,7 @@ def answer(
     Args:
         addresses: IPv4 and IPv6 addresses of `question.name`; None for an unknown name.
         name: the container's name for `question.address`; None for an unknown address.
-        udp: the reply must fit the client's datagram size; a longer reply is marked as truncated.
+        udp: the reply must fit the client's datagram size; a longer reply is truncated, and marked so.
     """
     message = question.message
     if addresses is None and name is None:
@@ -101,12 +103,21 @@ def answer(
     response = _response(message)
     response.answer.extend(_records(question.rrset, addresses or (), name, chance))
     size = max(UDP_BYTES_MIN, message.payload) if udp else MESSAGE_BYTES_MAX
-    return Reply(response.to_wire(max_size=size, prefer_truncation=True))
+    return Reply(_fitted(response, size))
 
 
-def failure(question: Question) -> bytes:
-    """The reply if nobody can answer."""
-    return _failure(question.message, dns.rcode.SERVFAIL)
+def _fitted(response: dns.message.Message, size: int) -> bytes:
+    """With as many addresses as fit: some clients never retry over TCP."""
+    try:
+        return response.to_wire(max_size=size)
+    except dns.exception.TooBig:
+        response.flags |= dns.flags.TC
+    records = response.answer.pop()
+    room = size - len(response.to_wire())
+    fitting = list(records)[: room // (_RECORD_BYTES + len(records[0].to_digestable()))]
+    if fitting:
+        response.answer.append(dns.rrset.from_rdata_list(records.name, TTL_S, fitting))
+    return response.to_wire(max_size=size, prefer_truncation=True)
 
 
 def _records(

@@ -1,12 +1,7 @@
-"""The embedded DNS server: an unprivileged process, which serves all containers of this host.
+"""The DNS server of one container, inside the DNS process (`process.py`).
 
-For each container the daemon (`serverlink.py`) sends two sockets from inside the container's namespace, and a
-connection for look-ups. This process reads the containers' messages, and has the daemon look up names. Questions about
-other names are forwarded to upstream servers from the host's namespace, unless all of the container's networks are
-internal.
-
-Invariant: when the daemon closes the connection for look-ups, the container's sockets are closed first, and then this
-end. An open socket would keep the container's namespace alive.
+Questions about names that the index does not have are forwarded to upstream servers from the host's namespace, unless
+all of the container's networks are internal.
 """
 
 from __future__ import annotations
@@ -16,15 +11,13 @@ import logging
 import random
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, cast
-
-import msgspec
+from functools import partial
+from typing import Any
 
 from base.supervise import TaskOwner
-from worker.engine.networks.dns.lookup import CONNECTIONS_WAITING_MAX, LookupRequest, LookupResponse
-from worker.engine.networks.dns.lookup import MESSAGE_BYTES_MAX as LOOKUP_BYTES_MAX
+from worker.engine.networks.dns.index import Found
 from worker.engine.networks.dns.responses import (
     MESSAGE_BYTES_MAX,
     Forward,
@@ -32,17 +25,13 @@ from worker.engine.networks.dns.responses import (
     Reply,
     answer,
     declines,
-    failure,
     fits,
-    load,
     read,
 )
 
 log = logging.getLogger(__name__)
 
 PORT = 53
-QUESTIONS_MAX = 1024
-"""Questions of one container that the daemon has not looked up yet. The oldest ones are dropped."""
 FORWARDS_MAX = 256
 """Forwarded questions of one container that may wait for a response. Further questions are answered SERVFAIL."""
 CONNECTIONS_MAX = 64
@@ -51,112 +40,100 @@ UPSTREAM_S = 2.0
 UPSTREAMS_MAX = 3
 TCP_IDLE_S = 10.0
 
-Then = Callable[[LookupResponse], None]
+ACCEPT_RETRY_S = 1.0
 
 
-class DnsServer(asyncio.DatagramProtocol):
-    """The server of one container."""
+class DnsServer:
+    """Serves from its creation on, and owns the sockets."""
 
-    def __init__(self, daemon: socket.socket) -> None:
-        """`daemon`: the connection for look-ups."""
-        self._daemon = daemon
-        self._decoder = msgspec.msgpack.Decoder(LookupResponse)
-        self._pending: dict[int, Then] = {}
-        self._number = 0
+    def __init__(
+        self,
+        udp: socket.socket,
+        tcp: socket.socket,
+        find: Callable[[Question], Found],
+        upstreams: Callable[[], Awaitable[Sequence[str]]],
+    ) -> None:
+        self._upstreams = upstreams
+        self.sockets = (udp, tcp)
+        self._udp = udp
+        self._find = find
         self._chance = random.Random()
-        self._owner = TaskOwner("dns")
-        self._udp: asyncio.DatagramTransport | None = None
-        self._tcp: asyncio.Server | None = None
-        self._udp_gone = asyncio.Event()
-        self._left = asyncio.Event()
+        self._owner = TaskOwner("dns-server")
         self._waiting = 0
         self._clients = 0
+        asyncio.get_running_loop().add_reader(udp.fileno(), self._read_datagram)
+        self._accepting = self._owner.spawn(self._accept(tcp), name="accept")
 
-    async def serve(self, udp: socket.socket, tcp: socket.socket) -> None:
-        """Until the daemon hangs up. Takes all sockets over."""
-        loop = asyncio.get_running_loop()
-        loop.add_reader(self._daemon.fileno(), self._on_response)
-        await loop.create_datagram_endpoint(lambda: self, sock=udp)
-        self._tcp = await asyncio.start_server(self._client, sock=tcp, backlog=CONNECTIONS_WAITING_MAX)
-        await self._left.wait()
-        self._tcp.close()
+    async def finish(self) -> None:
+        """Leave new questions to another process that has the same sockets, and respond to the open ones."""
+        asyncio.get_running_loop().remove_reader(self._udp.fileno())
+        self._accepting.cancel()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(UPSTREAM_S * UPSTREAMS_MAX):
+                await self._owner.drain()
+
+    async def close(self) -> None:
+        asyncio.get_running_loop().remove_reader(self._udp.fileno())
         await self._owner.close()
-        if self._udp is not None:
-            self._udp.abort()
-            await self._udp_gone.wait()
-        self._daemon.close()
-
-    # --- look-ups ---------------------------------------------------------------------------------------------
-
-    def _ask(self, question: Question, then: Then) -> None:
-        """Have the daemon look something up. `then` is not called if the daemon is too busy."""
-        self._number += 1
-        with suppress(OSError):
-            self._daemon.send(msgspec.msgpack.encode(LookupRequest(self._number, question.name, question.address)))
-            self._pending[self._number] = then
-            if len(self._pending) > QUESTIONS_MAX:
-                del self._pending[next(iter(self._pending))]
-
-    def _on_response(self) -> None:
-        try:
-            data = self._daemon.recv(LOOKUP_BYTES_MAX)
-        except BlockingIOError:
-            return
-        except OSError:
-            data = b""
-        if not data:
-            asyncio.get_running_loop().remove_reader(self._daemon.fileno())
-            self._left.set()
-            return
-        found = self._decoder.decode(data)
-        if then := self._pending.pop(found.number, None):
-            then(found)
+        for each in self.sockets:
+            each.close()
 
     # --- UDP --------------------------------------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._udp = cast(asyncio.DatagramTransport, transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._udp_gone.set()
-
-    def datagram_received(self, data: bytes, addr: Any) -> None:
+    def _read_datagram(self) -> None:
+        try:
+            data, addr = self._udp.recvfrom(MESSAGE_BYTES_MAX)
+        except OSError:
+            return  # another process was faster, or a client has gone
         question = read(data)
         if isinstance(question, Reply):
             self._send(question.wire, addr)
-        else:
-            self._ask(question, lambda found: self._serve_datagram(question, data, addr, found))
-
-    def error_received(self, exc: Exception) -> None:
-        log.debug("dns datagram lost error=%s", exc)
-
-    def _serve_datagram(self, question: Question, data: bytes, addr: Any, found: LookupResponse) -> None:
+            return
+        found = self._find(question)
         todo = answer(question, found.addresses, found.name, self._chance, udp=True)
         if isinstance(todo, Reply):
             self._send(todo.wire, addr)
         elif self._waiting >= FORWARDS_MAX:
             self._send(todo.failure, addr)
-        elif not self._left.is_set():
-            self._owner.spawn(self._forward_datagram(data, addr, todo, found.servers), name="forward")
+        else:
+            self._owner.spawn(self._forward_datagram(data, addr, todo), name="forward")
 
     def _send(self, wire: bytes, addr: Any) -> None:
-        if wire and self._udp is not None and not self._udp.is_closing():
-            self._udp.sendto(wire, addr)
+        try:
+            if wire:
+                self._udp.sendto(wire, addr)
+        except OSError as error:
+            log.debug("dns datagram lost error=%s", error)
 
-    async def _forward_datagram(self, data: bytes, addr: Any, todo: Forward, servers: Sequence[str]) -> None:
-        self._send(await self._forward(data, todo.failure, servers, _ask_udp), addr)
+    async def _forward_datagram(self, data: bytes, addr: Any, todo: Forward) -> None:
+        self._send(await self._forward(data, todo.failure, _ask_udp), addr)
 
     # --- TCP --------------------------------------------------------------------------------------------------
 
-    async def _client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one connection. The server's owner owns the task, so it ends with the server."""
-        if self._clients >= CONNECTIONS_MAX or self._left.is_set():
+    async def _accept(self, listener: socket.socket) -> None:
+        while True:
+            try:
+                connection, _ = await asyncio.get_running_loop().sock_accept(listener)
+                reader, writer = await asyncio.open_connection(sock=connection)
+            except OSError as error:
+                log.warning("failed to accept a DNS connection error=%s", error)
+                await asyncio.sleep(ACCEPT_RETRY_S)
+                continue
+            if self._clients >= CONNECTIONS_MAX:
+                writer.close()
+                continue
+            self._clients += 1
+            task = self._owner.spawn(self._converse(reader, writer), name="tcp")
+            task.add_done_callback(partial(self._end_connection, writer))
+
+    def _end_connection(self, writer: asyncio.StreamWriter, task: asyncio.Task[None]) -> None:
+        self._clients -= 1
+        if task.cancelled():
+            writer.transport.abort()
+        else:
             writer.close()
-            return
-        self._owner.spawn(self._converse(reader, writer), name="tcp")
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._clients += 1
         try:
             while True:
                 async with asyncio.timeout(TCP_IDLE_S):
@@ -168,35 +145,24 @@ class DnsServer(asyncio.DatagramProtocol):
                 await writer.drain()
         except (asyncio.IncompleteReadError, OSError, TimeoutError):
             return  # the client is gone or silent
-        finally:
-            self._clients -= 1
-            writer.close()
 
     async def _serve_client(self, data: bytes) -> bytes:
         question = read(data)
         if isinstance(question, Reply):
             return question.wire
-        looked_up = asyncio.get_running_loop().create_future()
-        self._ask(question, lambda found: None if looked_up.done() else looked_up.set_result(found))
-        try:
-            async with asyncio.timeout(UPSTREAM_S):
-                found: LookupResponse = await looked_up
-        except TimeoutError:
-            return failure(question)
+        found = self._find(question)
         todo = answer(question, found.addresses, found.name, self._chance, udp=False)
         if isinstance(todo, Reply):
             return todo.wire
-        return await self._forward(data, todo.failure, found.servers, _ask_tcp)
+        return await self._forward(data, todo.failure, _ask_tcp)
 
     # --- upstream ---------------------------------------------------------------------------------------------
 
-    async def _forward(
-        self, data: bytes, failed: bytes, servers: Sequence[str], ask: Callable[[bytes, str], Awaitable[bytes]]
-    ) -> bytes:
+    async def _forward(self, data: bytes, failed: bytes, ask: Callable[[bytes, str], Awaitable[bytes]]) -> bytes:
         """The first response of an upstream server, or `failed` without any."""
         self._waiting += 1
         try:
-            for server in servers[:UPSTREAMS_MAX]:
+            for server in (await self._upstreams())[:UPSTREAMS_MAX]:
                 try:
                     async with asyncio.timeout(UPSTREAM_S):
                         wire = await ask(data, server)
@@ -248,34 +214,3 @@ async def _ask_tcp(question: bytes, server: str) -> bytes:
     if not fits(question, response):
         raise ConnectionResetError(f"{server} answered another question")
     return response
-
-
-def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
-    """See `base/unprivileged_main.py`."""
-    del given
-    load()
-    return _run
-
-
-async def _run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
-    """Serve the containers whose sockets arrive from the daemon, until the daemon ends."""
-    del listening
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
-    owner = TaskOwner("dns-servers")
-    daemon.setblocking(False)
-
-    def arrived() -> None:
-        try:
-            data, descriptors, _, _ = socket.recv_fds(daemon, 1, 3)
-        except BlockingIOError:
-            return
-        if not data:
-            ended.set()
-            return
-        questions, udp, tcp = [socket.socket(fileno=descriptor) for descriptor in descriptors]
-        for each in (questions, udp, tcp):
-            each.setblocking(False)
-        owner.spawn(DnsServer(questions).serve(udp, tcp), name="container")
-
-    loop.add_reader(daemon.fileno(), arrived)
-    await ended.wait()

@@ -1,5 +1,5 @@
-"""The daemon's side of the embedded DNS: opens the sockets inside containers' namespaces, sends them to the server's
-process (`server.py`), and looks up what the process asks.
+"""The daemon's side of the embedded DNS: opens the sockets inside containers' namespaces, and sends them and all names
+to the DNS process (`process.py`).
 
 The server of a container listens on free ports of 127.0.0.11. Two nftables rules in the namespace redirect port 53, so
 that a DNS server of the container's own can use port 53. The sockets stay open here as well. So a new process gets them
@@ -10,47 +10,47 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
+import secrets
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-import msgspec
-
 from base.offload import Pool
+from base.supervise import TaskOwner
 from base.unprivileged import Unprivileged, User
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
-from worker.engine.networks.dns.lookup import (
-    ADDRESSES_MAX,
-    CONNECTIONS_WAITING_MAX,
-    MESSAGE_BYTES_MAX,
-    LookupRequest,
-    LookupResponse,
-)
+from worker.engine.networks.dns.handover import Handover
+from worker.engine.networks.dns.protocol import CONNECTIONS_WAITING_MAX, REFRESH, Close, Listen, Refreshed, Sync, Update
+from worker.engine.networks.dns.updates import UpdateQueue
 from worker.engine.networks.firewall import rules
 from worker.engine.networks.kernel.nft import apply_here, remove_here
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
 
+START_S = 15.0
+"""Time for the process to start, also on an overloaded host."""
 RELEASE_S = 5.0
 """Time for the process to close a container's sockets."""
-Answer = Callable[[LookupRequest], LookupResponse]
 
 
-def open_sockets(namespace: Path) -> tuple[socket.socket, socket.socket]:
-    """Open a UDP and a listening TCP socket inside the namespace, and redirect port 53 to them. Blocking. On failure
-    nothing stays open."""
+def open_sockets(namespace: Path, inherited: Sequence[socket.socket] = ()) -> Sequence[socket.socket]:
+    """Open a UDP and a listening TCP socket inside the namespace unless they are inherited, and redirect port 53 to
+    them. Blocking. On failure nothing stays open."""
 
-    def inside() -> tuple[socket.socket, socket.socket]:
-        udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
-        tcp = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+    def inside() -> Sequence[socket.socket]:
+        udp, tcp = inherited or [
+            socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
+            for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM)
+        ]
         try:
-            udp.bind((EMBEDDED_DNS, 0))
-            tcp.bind((EMBEDDED_DNS, 0))
-            tcp.listen(CONNECTIONS_WAITING_MAX)
+            if not inherited:
+                udp.bind((EMBEDDED_DNS, 0))
+                tcp.bind((EMBEDDED_DNS, 0))
+                tcp.listen(CONNECTIONS_WAITING_MAX)
             apply_here(rules.resolver_table(udp.getsockname()[1], tcp.getsockname()[1]))
         except BaseException:
             udp.close()
@@ -63,143 +63,166 @@ def open_sockets(namespace: Path) -> tuple[socket.socket, socket.socket]:
 
 @dataclass(eq=False)
 class _Served:
-    """A container."""
-
-    udp: socket.socket
-    tcp: socket.socket
-    answer: Answer
-    questions: socket.socket | None = None
-    """The connection for look-ups, while a process serves the container."""
-    theirs: socket.socket | None = None
-    """Its other end, until the process has it."""
+    container_id: str
+    sockets: Sequence[socket.socket]
 
 
 class DnsServers:
-    """The servers of this host's containers, by sandbox id."""
+    """The servers of this host's containers."""
 
-    def __init__(self, run: Path) -> None:
-        """`run`: the daemon's directory for the time it runs."""
+    def __init__(self, run: Path, namespaces: Path, all_names: Callable[[], None], refresh: Callable[[], None]) -> None:
+        """
+        Args:
+            run: the exec root.
+            namespaces: the directory of the containers' namespace files.
+            all_names: called for each new process, to `update` everything.
+            refresh: called to `update` the containers if the host's name servers have changed.
+        """
+        self._directory = run / "dns"
+        self._namespaces = namespaces
+        self._all_names = all_names
+        self._refresh = refresh
+        self._socket_path = self._directory / f"{secrets.token_hex(4)}.sock"
         self._pool = Pool("dns", 2)
+        self._owner = TaskOwner("dns")
         self._served: dict[str, _Served] = {}
-        self._waiting: list[_Served] = []
-        """Those that the process does not have yet."""
+        """By the name of the namespace file."""
         self._process = Unprivileged(
-            User.NAMES, "worker.engine.networks.dns.server", run, self._connected, network=True
+            User.NAMES, "worker.engine.networks.dns.process", run, self._connected, network=True, outlives=True
         )
         self._started = False
-        self._control: socket.socket | None = None
-        self._decoder = msgspec.msgpack.Decoder(LookupRequest)
+        self._queue: UpdateQueue | None = None
+        self._handover: Handover | None = None
+        self._requested = self._acknowledged = 0
+        """Numbers of `Sync` messages."""
+        self._progress = asyncio.Event()
 
-    async def start(self, key: str, namespace: Path, answer: Answer) -> None:
-        """Start a server inside `namespace`, in place of an earlier server with this key. Raises OSError, Internal."""
-        await self.stop(key)
-        udp, tcp = await self._pool.run(open_sockets, namespace)
-        self._served[key] = served = _Served(udp, tcp, answer)
-        if not self._started:  # hosts without such containers have no process
+    def start_process(self) -> None:
+        """Idempotent. Hosts without containers that need the embedded DNS have no process. Raises OSError."""
+        if not self._started:
+            self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._namespaces.mkdir(parents=True, exist_ok=True)
+            self._process.start(options={"handover": str(self._socket_path), "namespaces": str(self._namespaces)})
             self._started = True
-            self._process.start()
-        if self._control is not None:
-            self._offer(served)
 
-    async def stop(self, key: str) -> None:
+    def update(self, keys: Iterable[str], describe: Callable[[str], Update]) -> None:
+        """Send the process the entries with these keys. `describe` is called when an entry's turn has come."""
+        if self._queue is not None:
+            for key in keys:
+                self._queue.put(key, partial(_without_sockets, describe, key))
+
+    async def begin_handover(self) -> None:
+        """Get the sockets of the containers that have run on without a daemon. `finish_handover` must follow."""
+        self._handover = Handover()
+        await self._pool.run(self._handover.begin, self._directory)
+
+    def finish_handover(self) -> None:
+        """Call after `start` for all of these containers. The old process serves them until the new one is ready."""
+        handover, self._handover = self._handover, None
+        if handover is not None:
+            self._owner.spawn(self._retire(handover), name="handover").add_done_callback(lambda _: handover.close())
+
+    async def _retire(self, handover: Handover) -> None:
+        while self._served and not await self._sync(START_S):
+            log.warning("the DNS process has not started, the previous one keeps serving")
+        handover.finish()
+
+    async def start(self, container_id: str, namespace: Path) -> None:
+        """Start a server inside `namespace`, in place of an earlier one. Raises OSError, Internal."""
+        await self.stop(namespace)
+        self.start_process()
+        inherited = self._handover.sockets.pop(namespace.name, ()) if self._handover is not None else ()
+        self._served[namespace.name] = _Served(container_id, await self._pool.run(open_sockets, namespace, inherited))
+        self._send_sockets(namespace.name)
+        if self._handover is None and not self._acknowledged and not await self._sync(START_S):
+            log.warning("container starts before the DNS process is ready container=%s", container_id[:12])
+
+    async def stop(self, namespace: Path) -> None:
         """Idempotent."""
-        served = self._served.pop(key, None)
+        served = self._served.pop(namespace.name, None)
         if served is None:
             return
-        served.udp.close()
-        served.tcp.close()
-        questions = served.questions
-        self._forget(served)
-        if questions is None:
-            return
-        with questions:
-            try:
-                questions.shutdown(socket.SHUT_WR)
-                async with asyncio.timeout(RELEASE_S):
-                    while await asyncio.get_running_loop().sock_recv(questions, MESSAGE_BYTES_MAX):
-                        pass  # a last question
-            except TimeoutError:
-                log.warning("the name server's process keeps a container's sockets key=%s", key[:12])
-            except OSError:
-                pass  # the process has just died
+        for each in served.sockets:
+            each.close()
+        self._send_sockets(namespace.name)
+        if self._queue is not None and not await self._sync(RELEASE_S):
+            log.warning("the DNS process keeps a container's sockets container=%s", served.container_id[:12])
 
-    async def withdraw(self, key: str, namespace: Path) -> None:
+    async def withdraw(self, namespace: Path) -> None:
         """Stop a server and remove the rules that redirect port 53. Idempotent."""
-        await self.stop(key)
+        await self.stop(namespace)
         await self._pool.run(netns.call, namespace, lambda: remove_here(rules.RESOLVER_TABLE))
 
     async def close(self) -> None:
-        await self._process.close()
-        self._control = None
-        for key in list(self._served):
-            await self.stop(key)
+        """The process runs on if it serves containers."""
+        await self._owner.close()
+        if self._handover is not None:
+            self._handover.close()
+        if self._served:
+            await self._sync(RELEASE_S)
+        await self._process.close(leave_running=bool(self._served))
+        self._queue = None
+        if not self._served:
+            self._socket_path.unlink(missing_ok=True)
+        for served in self._served.values():
+            for each in served.sockets:
+                each.close()
+        self._served.clear()
         await asyncio.to_thread(self._pool.close)
 
     # --- the process ------------------------------------------------------------------------------------------
 
     def _connected(self, control: socket.socket) -> None:
-        """A new process gets all containers."""
-        self._control = control
-        for served in self._served.values():
-            questions = served.questions
-            self._forget(served)
-            if questions is not None:
-                questions.close()
-            self._offer(served)
+        """A new process gets all names before it gets any socket."""
+        self._queue = UpdateQueue(control)
+        asyncio.get_running_loop().add_reader(control.fileno(), self._read, control)
+        self._all_names()
+        for namespace in self._served:
+            self._send_sockets(namespace)
+        self._send_sync()
 
-    def _offer(self, served: _Served) -> None:
-        served.questions, served.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        served.questions.setblocking(False)
-        asyncio.get_running_loop().add_reader(served.questions.fileno(), self._on_request, served)
-        self._waiting.append(served)
-        self._send()
+    def _send_sockets(self, namespace: str) -> None:
+        def describe() -> tuple[Update, Sequence[socket.socket]]:
+            served = self._served.get(namespace)
+            return (
+                (Close(namespace), ()) if served is None else (Listen(namespace, served.container_id), served.sockets)
+            )
 
-    def _send(self) -> None:
-        """Send as much as the process's queue takes, and the rest later."""
-        control, loop = self._control, asyncio.get_running_loop()
-        if control is None or control.fileno() < 0:
-            return  # the next process gets all of them
-        while self._waiting:
-            served = self._waiting[0]
-            assert served.theirs is not None
-            descriptors = [served.theirs.fileno(), served.udp.fileno(), served.tcp.fileno()]
-            try:
-                socket.send_fds(control, [b"."], descriptors)
-            except BlockingIOError:
-                loop.add_writer(control.fileno(), self._send)
-                return
-            except OSError:
-                break  # the process has just died
-            served.theirs.close()
-            served.theirs = None
-            del self._waiting[0]
-        loop.remove_writer(control.fileno())
+        if self._queue is not None:
+            self._queue.put(("sockets", namespace), describe)
 
-    def _forget(self, served: _Served) -> None:
-        """The process has the container no more, or is to give it up. Leaves the connection open."""
-        if served.questions is not None:
-            asyncio.get_running_loop().remove_reader(served.questions.fileno())
-            served.questions = None
-        if served.theirs is not None:
-            self._waiting.remove(served)
-            served.theirs.close()
-            served.theirs = None
+    def _send_sync(self) -> None:
+        self._requested += 1
+        if self._queue is not None:
+            self._queue.put("sync", lambda: (Sync(self._requested), ()), last=True)
 
-    def _on_request(self, served: _Served) -> None:
-        """The process asks for a container."""
-        questions = served.questions
-        assert questions is not None
+    async def _sync(self, timeout_s: float) -> bool:
+        """Wait until the process has applied all updates so far. Returns False after the timeout."""
+        self._send_sync()
+        number = self._requested
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self._acknowledged < number:
+                    self._progress.clear()
+                    await self._progress.wait()
+        return self._acknowledged >= number
+
+    def _read(self, control: socket.socket) -> None:
         try:
-            data = questions.recv(MESSAGE_BYTES_MAX)
-            if not data:
-                raise ConnectionResetError
-            found = served.answer(self._decoder.decode(data))
-            if found.addresses and len(found.addresses) > ADDRESSES_MAX:
-                found.addresses = random.sample(found.addresses, ADDRESSES_MAX)
-            with suppress(BlockingIOError):  # the process is busy, and the container asks again
-                questions.send(msgspec.msgpack.encode(found))
+            message = control.recv(20)
+            number = int(message.removeprefix(REFRESH))
         except BlockingIOError:
             return
-        except (OSError, msgspec.MsgspecError):  # the process has died, or is broken
-            self._forget(served)
-            questions.close()
+        except (OSError, ValueError):  # the process has died
+            asyncio.get_running_loop().remove_reader(control.fileno())
+            return
+        if not message.startswith(REFRESH):
+            self._acknowledged = max(self._acknowledged, min(number, self._requested))
+            self._progress.set()
+        elif self._queue is not None:
+            self._refresh()
+            self._queue.put("refreshed", lambda: (Refreshed(number), ()), last=True)
+
+
+def _without_sockets(describe: Callable[[str], Update], key: str) -> tuple[Update, Sequence[socket.socket]]:
+    return describe(key), ()

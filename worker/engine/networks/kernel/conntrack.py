@@ -8,6 +8,9 @@ When a peer has gone, all flows to its address are deleted. Its last packets may
 remembers a connection longer than the client does. A client that uses the same port again would be sent to the old
 peer.
 
+When a backend's host is dead, the flows that it has never answered are deleted. The client's next SYN then goes to
+another backend.
+
 When a network gets the subnet of an earlier network, the earlier flows are deleted. The new network's rules would let
 them pass as established flows.
 
@@ -35,6 +38,7 @@ _ERROR, _DONE = 2, 3
 _REQUEST, _ACK, _DUMP = 1, 4, 0x300
 _ORIGINAL, _REPLY, _IP, _PROTO, _V4_SOURCE, _V4_TARGET, _NUMBER, _TARGET_PORT = 1, 2, 1, 2, 1, 2, 1, 3
 _V6_SOURCE, _V6_TARGET, _FILTER, _REPLY_FLAGS, _BY_SOURCE = 3, 4, 25, 2, 1
+_STATUS, _SEEN_REPLY, _TRANSLATED = 3, 2, 0x30
 _HEADER = struct.Struct("=IHHII")
 _RECEIVE_BYTES = 1 << 16
 _COUNT = NET / "netfilter/nf_conntrack_count"
@@ -95,6 +99,19 @@ def forget_backends(backends: Collection[str]) -> int:
     return sum(_forget(partial(leads_to, backends=theirs, udp=True), family) for family, theirs in _by_family(backends))
 
 
+def forget_unanswered(backends: Collection[str]) -> int:
+    """Delete the flows to these addresses that have had no response, in the calling thread's namespace. Blocking.
+    Returns the number of flows.
+
+    Raises OSError when the kernel has no connection tracking.
+    """
+
+    def chosen(entry: bytes) -> bytes:
+        return b"" if _status(entry) & _SEEN_REPLY else leads_to(entry, backends)
+
+    return sum(_forget(chosen, family) for family, _ in _by_family(backends))
+
+
 def forget_ended(addresses: Collection[str]) -> int:
     """Delete all flows to these unused addresses, in the calling thread's namespace. Blocking. Returns the number of
     flows.
@@ -107,6 +124,10 @@ def forget_ended(addresses: Collection[str]) -> int:
         which = _answered_by(*ended) if len(ended) == 1 else b""
         count += _forget(partial(leads_to, backends=ended), family, which)
     return count
+
+
+def _status(entry: bytes) -> int:
+    return int.from_bytes(attributes(entry).get(_STATUS, b""), "big")
 
 
 def _by_family(addresses: Collection[str]) -> Iterator[tuple[int, set[str]]]:
@@ -126,13 +147,20 @@ def _answered_by(address: str) -> bytes:
     )
 
 
-def forget_udp(ports: Collection[int], family: int) -> int:
+def forget_udp(ports: Collection[int], family: int, *, untranslated: bool = False) -> int:
     """Delete the UDP flows of a family (AF_INET, AF_INET6) to these ports on any address, in the calling thread's
     namespace. Blocking. Returns the number of flows.
 
+    Args:
+        untranslated: keep the flows that a NAT rule has translated.
+
     Raises OSError when the kernel has no connection tracking.
     """
-    return _forget(lambda entry: leads_to_port(entry, ports), family)
+
+    def chosen(entry: bytes) -> bytes:
+        return b"" if untranslated and _status(entry) & _TRANSLATED else leads_to_port(entry, ports)
+
+    return _forget(chosen, family)
 
 
 def forget_subnets(subnets: Collection[str]) -> int:

@@ -44,6 +44,8 @@ _PERMANENT, _NO_ARP, _REACHABLE, _SELF, _MASTER = 0x80, 0x40, 0x02, 0x02, 0x04
 _NEIGHBOUR = struct.Struct("=BBHiHBB")
 _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _SCOPE_NOWHERE, _UNICAST = 254, 4, 0, 255, 1
 _IFF_UP = 1
+NEIGHBOUR_GROUP = 4
+"""The multicast group for changes of neighbour and forwarding tables."""
 _RECEIVE_BYTES = 65536
 _DUMP_BYTES = 1 << 18
 
@@ -73,6 +75,7 @@ def _seen(message: bytes) -> LinkSeen:
         name=about[_IFLA_IFNAME].rstrip(b"\0").decode(errors="replace"),
         kind=kind.rstrip(b"\0").decode(),
         master=int.from_bytes(about.get(_IFLA_MASTER, b""), sys.byteorder),
+        mtu=int.from_bytes(about.get(_IFLA_MTU, b""), sys.byteorder),
     )
 
 
@@ -105,6 +108,7 @@ class LinkSeen(msgspec.Struct, frozen=True):
     """bridge, veth ...; empty for a device."""
     master: int
     """Index of the bridge or bond above this link; 0 for none."""
+    mtu: int = 0
 
 
 class Neighbour(msgspec.Struct, frozen=True):
@@ -192,9 +196,6 @@ class RouteSocket:
 
     def set_mtu(self, index: int, mtu: int) -> None:
         self._request(_SETLINK, 0, _link_header(0, index) + _number(_IFLA_MTU, mtu), f"MTU of link {index}")
-
-    def mtu(self, index: int) -> int:
-        return int.from_bytes(self._about(index)[_IFLA_MTU], sys.byteorder)
 
     def remove_link(self, index: int) -> None:
         """With the other end of a pair. Idempotent."""

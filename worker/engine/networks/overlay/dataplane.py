@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
@@ -19,6 +20,7 @@ from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.firewall.watch import RuleWatcher
 from worker.engine.networks.overlay.ingress import Ingress
 from worker.engine.networks.overlay.overlays import Overlays, Report
+from worker.engine.networks.overlay.routing import Reachability
 
 log = logging.getLogger(__name__)
 
@@ -27,6 +29,8 @@ RETRY_S = 1.0
 LOOK_S = 0.5
 SETTLE_S = 0.1
 """Pause before the repair: a program that deletes one rule often deletes more."""
+LEAVE_S = 4.0
+"""Time for other nodes to notice that this host ignores their probes, also on slow links."""
 
 assert SETTLE_S < RETRY_S < CHECK_S
 
@@ -42,6 +46,9 @@ class DataPlane:
         self._guard = RuleWatcher(self._disturbed.set, rules.concerns)
         mesh.disturbed = self._disturbed.set
         self._owner = TaskOwner("data-plane")
+        self._nodes: Mapping[str, Reachability] = {}
+        self._local: dict[str, Reachability] = {}
+        """This node itself, while its host shuts down."""
         self._behind = False
         """Something is not in the kernel yet."""
 
@@ -69,6 +76,28 @@ class DataPlane:
             self._behind = True
             self._disturbed.set()
         return complete
+
+    async def set_reachability(self, nodes: Mapping[str, Reachability]) -> None:
+        """Apply the results of probes."""
+        self._nodes = nodes
+        complete = await self._overlays.set_reachability({**nodes, **self._local})
+        if not (await self._mesh.refresh() and complete):
+            self._behind = True
+            self._disturbed.set()
+
+    async def leave_load_balancers(self) -> None:
+        """Before the host shuts down: returns when no node sends new connections to its tasks any more, except to
+        those that are the last of their service. Needs no manager."""
+        state = self._overlays.state
+        local = {network.local for network in state.networks.values()}
+        nodes = {task.node for service in state.services.values() for task in service.tasks if task.serving}
+        if not (nodes & local and nodes - local):
+            return
+        log.info("leaving the load balancers of all nodes")
+        self._local = dict.fromkeys(local, Reachability.SILENT)
+        await self._overlays.ignore_probes()
+        await self.set_reachability(self._nodes)
+        await asyncio.sleep(LEAVE_S)
 
     async def check(self) -> Report:
         """Compare the kernel with the managers' state, and repair the kernel."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
@@ -28,7 +29,7 @@ from base.offload import Pool
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import model
 from worker.engine.networks.firewall.rules import ANY, ANY6
-from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
+from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_udp, forget_unanswered
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.kernel.nft import Context, Nft, apply_here
 from worker.engine.networks.kernel.sysctls import sysctl
@@ -36,7 +37,8 @@ from worker.engine.networks.listenaddresses import HostAddresses, addresses, lis
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.loadbalancer import Entrance, Publications, Target
-from worker.engine.networks.overlay.state import OverlayState, serving
+from worker.engine.networks.overlay.overlap import OverlapRules
+from worker.engine.networks.overlay.state import OverlayState, serving, silenced
 from worker.engine.networks.ports.allocator import HostPorts
 from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.table import Entry
@@ -138,6 +140,15 @@ def udp_gone(before: Publications, after: Publications) -> set[str]:
     }
 
 
+def udp_opened(before: Publications, after: Publications) -> set[int]:
+    """UDP ports that have targets now, and had none before. The kernel may track flows that end at the port itself."""
+    return {
+        entrance[1]
+        for entrance, targets in after.items()
+        if entrance[0] == "udp" and targets and not before.get(entrance)
+    }
+
+
 class Ingress:
     """One per daemon."""
 
@@ -167,6 +178,7 @@ class Ingress:
         self._detach = detach
         self._directory = directory
         self._nft = Nft()
+        self._overlap = OverlapRules(f"{table}_overlap", self._nft, lambda: sandboxes().values())
         self._pool = Pool("mesh", 1)
         self._lock = asyncio.Lock()
         self._host: Publications | None = None
@@ -205,6 +217,7 @@ class Ingress:
         """Write the rules, then the proxy's entries. Raises ShoalError or OSError if the kernel rejects the rules. An
         error of the proxy is returned, because the other ports work without the proxy."""
         failure = await self._tried(self._find_proxy())
+        await self._overlap.write()
         ingress = self._state.ingress()
         services = [each for each in self._state.on(ingress.id) if each.entrances] if ingress else []
         if ingress is None or not services:
@@ -227,10 +240,12 @@ class Ingress:
         if ingress_sandbox is not None and (proxied != self._proxied or (proxied and not self._proxy_client.serving)):
             failure = failure or await self._tried(self._update_proxy(proxied, ingress_sandbox))
         if wanted != self._host:
-            gone = udp_gone(self._host or {}, wanted)
+            gone, opened = udp_gone(self._host or {}, wanted), udp_opened(self._host or {}, wanted)
             await self._write_host(wanted)
             if gone:
                 await self._pool.run(forget_backends, gone)
+            if opened:
+                await self._pool.run(forget_udp, opened, socket.AF_INET, untranslated=True)
         left = {number((address, port)) for protocol, address, port in self._held if protocol == "tcp"}
         return failure or await self._tried(self._proxy_client.keep_only(proxied, left))
 
@@ -248,9 +263,14 @@ class Ingress:
         """Write the ingress sandbox's rules, and delete the flows to ended tasks."""
         wanted, tasks = ingress_targets(services), {task.address for service in services for task in service.tasks}
         if wanted != self._sandbox:
-            left = udp_gone(self._sandbox or {}, wanted)
+            before = self._sandbox or {}
             await self._write_ingress_sandbox(ingress_sandbox, wanted)
-            await self._pool.run(_forget_in, ingress_sandbox, forget_backends, left)
+            await self._pool.run(_forget_in, ingress_sandbox, forget_backends, udp_gone(before, wanted))
+            if opened := udp_opened(before, wanted):
+                forget = partial(forget_udp, opened, socket.AF_INET, untranslated=True)
+                await self._pool.run(netns.call, ingress_sandbox, forget)
+            dead = silenced(services, {address for targets in before.values() for address, _ in targets})
+            await self._pool.run(_forget_in, ingress_sandbox, forget_unanswered, dead)
         ended, self._tasks = self._tasks - tasks, tasks
         await self._pool.run(_forget_in, ingress_sandbox, forget_ended, ended)
 
@@ -388,6 +408,8 @@ class Ingress:
             ingress_sandbox = self._sandboxes().get(model.INGRESS_SANDBOX)
             if not await self._same_proxy(ingress_sandbox):
                 wrong.append("the relay")
+            if not await self._overlap.is_intact():
+                wrong.append("the table for overlapping subnets")
             if self._host and not await self._same_host():
                 wrong.append("the host's table")
                 self._host = None

@@ -15,6 +15,7 @@ of its own. Whoever needs both locks takes the namespace's first.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from pathlib import Path
@@ -32,12 +33,14 @@ from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
 from worker.engine.networks.endpoints import not_attachable
-from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
+from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_unanswered
 from worker.engine.networks.kernel.nft import Context, apply_here, remove_here
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
 from worker.engine.networks.overlay import loadbalancer, vxlan
 from worker.engine.networks.overlay.esp import Esp
-from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks
+from worker.engine.networks.overlay.learning import Standby
+from worker.engine.networks.overlay.routing import Reachability
+from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks, silenced
 from worker.engine.networks.store import NetworkStore
 from worker.engine.syscalls import netns
 
@@ -69,6 +72,7 @@ class Overlays:
         catalog: NetworkStore,
         sandboxes: Callable[[], Collection[SandboxRecord]],
         esp: Esp,
+        standby: Standby,
     ) -> None:
         """
         Args:
@@ -82,6 +86,14 @@ class Overlays:
         """The last entry of the managers' log that the kernel has."""
         self.repaired = 0
         """How often a check found something wrong."""
+        self.generations: dict[str, int] = {}
+        """The networks with a namespace. The number changes when the namespace is replaced."""
+        self.changed = asyncio.Event()
+        """Set when the managers' state or `generations` has changed."""
+        self.on_services: Callable[[Iterable[str]], None] = lambda keys: None
+        """Called with the keys of changed services."""
+        self._standby = standby
+        self._generation = itertools.count()
         self._records = records
         self._catalog = catalog
         self._sandboxes = sandboxes
@@ -120,6 +132,10 @@ class Overlays:
     async def close(self) -> None:
         """The kernel keeps everything."""
         await self._owner.close()
+        if any(map(self._stands, self.generations)):
+            self._standby.detach()
+        else:
+            await self._standby.stop()
         await self.esp.close()
         await asyncio.to_thread(self._pool.close)
 
@@ -129,15 +145,18 @@ class Overlays:
         """Apply a change. Returns whether the kernel has taken all of it. The next check repeats the failed parts."""
         async with self._lock:
             effect = self.state.apply(change)
+            self._announce(effect)
             if effect:
+                self.changed.set()
                 await self._save(effect)
             complete = True
             if any(network.encrypted for network in (*effect.networks.values(), *effect.removed.values())):
                 complete &= await self._tried(self.esp.follow(self.state.networks.values()), "encryption")
+            for network in effect.networks.values():
+                complete &= await self._tried(self._write_mtu(network), f"MTU of network {network.id}")
             for network_id in sorted(effect.touched):
                 complete &= await self._tried(self._write_peers(network_id), f"peers of network {network_id}")
-            for sandbox in self._clients_of(effect.touched):
-                complete &= await self._tried(self._rebalance(sandbox, effect), f"balancing of {sandbox.container_id}")
+            complete &= await self._rebalance_all(effect)
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
@@ -145,6 +164,39 @@ class Overlays:
         if change.complete and self._removals:  # also after the node has left the swarm: then nothing may be left
             await asyncio.wait(self._removals.values())
         return complete
+
+    async def set_reachability(self, nodes: Mapping[str, Reachability]) -> bool:
+        """Apply the results of probes. Returns as `apply`."""
+        async with self._lock:
+            effect = self.state.set_reachability(nodes)
+            self._announce(effect)
+            return await self._rebalance_all(effect)
+
+    async def ignore_probes(self) -> None:
+        """Make the other nodes take this host for dead, until the next daemon starts."""
+        for network_id in list(self.generations):
+            await self._tried(self._run(vxlan.answer_probes, self.path(network_id), on=False), "responses to probes")
+
+    def _announce(self, effect: Effect) -> None:
+        self.on_services({service.key for pair in effect.services for service in pair if service is not None})
+
+    async def _rebalance_all(self, effect: Effect) -> bool:
+        complete = True
+        for sandbox in self._clients_of(effect.touched):
+            complete &= await self._tried(self._rebalance(sandbox, effect), f"balancing of {sandbox.container_id}")
+        return complete
+
+    async def _write_mtu(self, network: Overlay) -> bool:
+        """Returns whether a link had another MTU."""
+        if network.id not in self._peers:
+            return False
+        containers = {
+            made.link: (Path(sandbox.netns), made.interface)
+            for sandbox in self._sandboxes()
+            for made in sandbox.endpoints
+            if made.network_id == network.id
+        }
+        return await self._run(vxlan.set_mtu, self.path(network.id), network.mtu, containers)
 
     def acknowledge(self) -> None:
         """All of the state is in the kernel."""
@@ -158,11 +210,10 @@ class Overlays:
         for network_id in effect.removed:
             changes.append(Delete(model.OVERLAYS, network_id))
             self._catalog.drop(network_id)
-        for before, after in effect.services:
-            if after is not None:
-                changes.append(Put(model.OVERLAY_SERVICES, after.key, after))
-            elif before is not None:
-                changes.append(Delete(model.OVERLAY_SERVICES, before.key))
+        for key, service in effect.assigned.items():
+            changes.append(
+                Put(model.OVERLAY_SERVICES, key, service) if service else Delete(model.OVERLAY_SERVICES, key)
+            )
         await self._records.write(*changes, happened=True)
 
     async def _tried(self, work: Coroutine[Any, Any, Any], what: str) -> bool:
@@ -201,8 +252,9 @@ class Overlays:
         if not commands and not ended:
             return
         left = {address for vip, had in before.items() for address in had if address not in after.get(vip, ())}
+        dead = silenced((new for _, new in effect.services), left) if left else set()
         try:
-            await self._run(_apply_in, Path(sandbox.netns), commands, left - ended, ended)
+            await self._run(_apply_in, Path(sandbox.netns), commands, left - ended, ended, dead)
         except Internal as error:
             log.warning("balancing is not as we left it, written anew error=%s", error)
             await self._write_client(sandbox)
@@ -265,6 +317,12 @@ class Overlays:
             async with self._lock:
                 await self.esp.guard()
         made = await self._run(vxlan.ensure, self.path(network_id), network)
+        if made or network_id not in self.generations:
+            if not made:
+                await self._run(vxlan.take_over, self.path(network_id))
+            self.generations[network_id] = next(self._generation)
+            self.changed.set()
+            self._standby.start()
         if made or network_id not in self._peers:
             async with self._lock:
                 wanted = self.state.peers(network_id)
@@ -314,35 +372,12 @@ class Overlays:
                 return False
             async with self._lock:
                 self._peers.pop(network_id, None)
+            self.generations.pop(network_id, None)
+            self.changed.set()
+            if not self.generations:
+                await self._standby.stop()
             await self._run(vxlan.remove, self.path(network_id))
             return True
-
-    # --- names ------------------------------------------------------------------------------------------------
-
-    def lookup(self, sandbox: SandboxRecord, name: str) -> list[str] | None:
-        """Addresses of a name on the sandbox's overlays; None for an unknown name. The name may end with a network's
-        name."""
-        name = name.rstrip(".").lower()
-        known: list[str] | None = None
-        for network_id, network_name in self._named(sandbox):
-            bare = name.removesuffix("." + network_name.lower())
-            for wanted in dict.fromkeys((name, bare)):
-                found = self.state.names.lookup(network_id, wanted)
-                if found:
-                    return found
-                known = known if found is None else found
-        return known
-
-    def reverse(self, sandbox: SandboxRecord, address: str) -> str | None:
-        for network_id, network_name in self._named(sandbox):
-            found = self.state.names.reverse(network_id, address)
-            if found is not None:
-                return f"{found}.{network_name}"
-        return None
-
-    def _named(self, sandbox: SandboxRecord) -> Iterable[tuple[str, str]]:
-        for network_id in _balanced(sandbox, self.state):
-            yield network_id, self.state.networks[network_id].name
 
     # --- the reconciler ---------------------------------------------------------------------------------------
 
@@ -403,8 +438,9 @@ class Overlays:
                 wanted = self.state.peers(network.id)
                 found = await self._run(vxlan.differences, path, wanted)
                 self._peers[network.id] = wanted
+                wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
                 if not found:
-                    return ""
+                    return "wrong MTU" if wrong_mtu else ""
                 await self._run(vxlan.change, path, found.missing, found.surplus)
         return f"{len(found.missing)} entries missing or wrong, {len(found.surplus)} too many"
 
@@ -489,9 +525,11 @@ def record_of(overlay: Overlay) -> NetworkRecord:
     )
 
 
-def _apply_in(namespace: Path, commands: str, left: Collection[str] = (), ended: Collection[str] = ()) -> None:
-    """Run nft commands in a namespace. Then delete the UDP flows to the backends in `left`, and all flows to the
-    addresses in `ended`."""
+def _apply_in(
+    namespace: Path, commands: str, left: Collection[str] = (), ended: Collection[str] = (), dead: Collection[str] = ()
+) -> None:
+    """Run nft commands in a namespace. Then delete the UDP flows to the backends in `left`, all flows to the addresses
+    in `ended`, and the unanswered flows to those in `dead`."""
 
     def work() -> None:
         if commands:
@@ -499,6 +537,7 @@ def _apply_in(namespace: Path, commands: str, left: Collection[str] = (), ended:
         if left:
             forget_backends(left)
         forget_ended(ended)
+        forget_unanswered(dead)
 
     netns.call(namespace, work)
 

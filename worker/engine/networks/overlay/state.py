@@ -1,17 +1,16 @@
-"""The managers' state of overlay networks, and the names, peers and backends that follow from it. Pure.
+"""The managers' state of overlay networks, and the peers and backends that follow from it. Pure.
 
-Invariant: names, peers and backends depend only on the networks and services here. `apply` keeps them up to date.
+Invariant: `services` is the managers' state with `routing.routed` applied.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
 from api.types.dataplane import Overlay, OverlayChange, OverlayService, OverlayTask
-
-_SHORT_ID = 12
+from worker.engine.networks.overlay.routing import Reachability, routed
 
 
 class Effect(msgspec.Struct):
@@ -22,6 +21,8 @@ class Effect(msgspec.Struct):
     removed: dict[str, Overlay] = msgspec.field(default_factory=dict)
     services: list[tuple[OverlayService | None, OverlayService | None]] = msgspec.field(default_factory=list)
     """(before, after)"""
+    assigned: dict[str, OverlayService | None] = msgspec.field(default_factory=dict)
+    """The managers' own changes of services, by key; None: removed."""
 
     @property
     def touched(self) -> set[str]:
@@ -32,39 +33,7 @@ class Effect(msgspec.Struct):
         return ids - set(self.removed)
 
     def __bool__(self) -> bool:
-        return bool(self.networks or self.removed or self.services)
-
-
-class OverlayNames:
-    """Addresses by name and names by address, for each network. Names are case-insensitive."""
-
-    def __init__(self) -> None:
-        self._forward: dict[tuple[str, str], dict[str, list[str]]] = {}
-        """(network id, name) to addresses by the object that has them."""
-        self._backward: dict[tuple[str, str], str] = {}
-
-    def add(self, service: OverlayService) -> None:
-        for name, addresses in _names(service):
-            self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
-        for address, name in _reverse(service):
-            self._backward[service.network_id, address] = name
-
-    def remove(self, service: OverlayService) -> None:
-        for name, _ in _names(service):
-            found = self._forward.get((service.network_id, name), {})
-            found.pop(service.id, None)
-            if not found:
-                self._forward.pop((service.network_id, name), None)
-        for address, _ in _reverse(service):
-            self._backward.pop((service.network_id, address), None)
-
-    def lookup(self, network_id: str, name: str) -> list[str] | None:
-        """Addresses of a name; [] if none of its tasks runs now; None for an unknown name."""
-        found = self._forward.get((network_id, name.lower()))
-        return None if found is None else [address for addresses in found.values() for address in addresses]
-
-    def reverse(self, network_id: str, address: str) -> str | None:
-        return self._backward.get((network_id, address))
+        return bool(self.networks or self.removed or self.services or self.assigned)
 
 
 def serving(service: OverlayService) -> list[str]:
@@ -85,36 +54,6 @@ def addresses_of(task: OverlayTask) -> list[str]:
     return [task.address, *([task.address6] if task.address6 else [])]
 
 
-def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
-    """Each name once, with its addresses."""
-    if not service.name:
-        return
-    addresses = [address for task in service.tasks if task.serving for address in addresses_of(task)]
-    own = [vip for vip, _ in balanced(service)] or addresses
-    names = dict.fromkeys(name.lower() for name in (service.name, *service.aliases))
-    for name in names:
-        yield name, own
-        yield f"tasks.{name}", addresses
-    hosts: dict[str, list[str]] = {}
-    for task in service.tasks:
-        if task.serving and task.hostname and task.hostname.lower() not in names:
-            hosts.setdefault(task.hostname.lower(), []).extend(addresses_of(task))
-    yield from hosts.items()
-    for task in service.tasks:
-        if task.serving:
-            yield task.name.lower(), addresses_of(task)
-            if task.container_id:
-                yield task.container_id[:_SHORT_ID], addresses_of(task)
-
-
-def _reverse(service: OverlayService) -> Iterable[tuple[str, str]]:
-    for vip, _ in balanced(service) if service.name else ():
-        yield vip, service.name
-    for task in service.tasks:
-        for address in addresses_of(task):
-            yield address, task.name
-
-
 class OverlayState:
     """The networks, and the services on each."""
 
@@ -122,7 +61,8 @@ class OverlayState:
         self.index = 0
         self.networks: dict[str, Overlay] = {}
         self.services: dict[str, OverlayService] = {}
-        self.names = OverlayNames()
+        self._assigned: dict[str, OverlayService] = {}
+        self._nodes: Mapping[str, Reachability] = {}
         self._by_network: dict[str, dict[str, OverlayService]] = {}
 
     def apply(self, change: OverlayChange) -> Effect:
@@ -141,33 +81,53 @@ class OverlayState:
             if self.networks.get(network.id) != network:
                 self.networks[network.id] = effect.networks[network.id] = network
         for key in remove_services:
-            self._replace(effect, key, None)
+            self._assign(effect, key, None)
         for service in change.update_services:
             if service.network_id in self.networks:
-                self._replace(effect, service.key, service)
+                self._assign(effect, service.key, service)
         self.index = change.index if change.complete else max(self.index, change.index)
         return effect
 
+    def set_reachability(self, nodes: Mapping[str, Reachability]) -> Effect:
+        """Apply the results of probes, by underlay address."""
+        effect = Effect()
+        self._nodes = nodes
+        for key, service in self._assigned.items():
+            self._replace(effect, key, routed(service, nodes))
+        return effect
+
+    def _assign(self, effect: Effect, key: str, service: OverlayService | None) -> None:
+        if self._assigned.get(key) == service:
+            return
+        effect.assigned[key] = service
+        if service is None:
+            del self._assigned[key]
+        else:
+            self._assigned[key] = service
+        self._replace(effect, key, service and routed(service, self._nodes))
+
     def _replace(self, effect: Effect, key: str, after: OverlayService | None) -> None:
         before = self.services.get(key)
-        if before == after:
+        if before is after or before == after:
             return
         effect.services.append((before, after))
         if before is not None:
-            self.names.remove(before)
             del self.services[key]
             here = self._by_network[before.network_id]
             del here[key]
             if not here:
                 del self._by_network[before.network_id]
         if after is not None:
-            self.names.add(after)
             self.services[key] = after
             self._by_network.setdefault(after.network_id, {})[key] = after
 
     def on(self, network_id: str) -> Iterable[OverlayService]:
         """The services of a network."""
         return self._by_network.get(network_id, {}).values()
+
+    def assigned_on(self, network_id: str) -> Iterable[OverlayService]:
+        """The services of a network as the managers have sent them."""
+        return (self._assigned[key] for key in self._by_network.get(network_id, {}))
 
     def peers(self, network_id: str) -> dict[str, str]:
         """The nodes of all addresses on the network that belong to other hosts. Nodes that this host can't reach, for
@@ -232,3 +192,9 @@ def ended_tasks(effect: Effect, network_ids: Iterable[str]) -> set[str]:
         return {address for task in tasks for address in addresses_of(task)}
 
     return held(old for old, _ in effect.services) - held(new for _, new in effect.services)
+
+
+def silenced(services: Iterable[OverlayService | None], left: Collection[str]) -> set[str]:
+    """Of the addresses that have just stopped serving, those whose node is silent: only these become pending again."""
+    tasks = (task for service in services if service is not None for task in service.tasks if task.pending)
+    return {address for task in tasks for address in addresses_of(task) if address in left}

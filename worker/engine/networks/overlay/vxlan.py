@@ -14,6 +14,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Mapping
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -152,12 +153,62 @@ def differences(path: Path, wanted: Mapping[str, str]) -> Difference:
     }
     known = {mac(address): address for address in wanted}
     surplus = {address for address in neighbours if address not in wanted}
-    surplus |= {_address_of(hardware) for hardware in forwarding if hardware not in known}
+    surplus |= {address for hardware in forwarding if hardware not in known and (address := address_of(hardware))}
     return Difference(missing, frozenset(surplus))
 
 
-def _address_of(hardware: str) -> str:
-    return ".".join(str(int(part, 16)) for part in hardware.split(":")[2:])
+def address_of(hardware: str) -> str:
+    """The inverse of `mac`; empty for other MAC addresses."""
+    return socket.inet_ntoa(bytes.fromhex(hardware.replace(":", ""))[2:]) if hardware.startswith("02:42:") else ""
+
+
+def stop_learning() -> None:
+    """Undo `learning.py` in the calling thread's namespace. The entries of containers stay until the next check."""
+    index = socket.if_nametoindex(VXLAN)
+    with RouteSocket() as route:
+        route.vxlan_learning(index, on=False)
+        for entry in route.neighbours(index, socket.AF_BRIDGE):
+            if not entry.permanent and not address_of(entry.mac):
+                route.no_forwarding(index, entry.mac)
+
+
+def answer_probes(path: Path, *, on: bool) -> None:
+    """Set whether the kernel responds to the probes of other nodes."""
+    netns.call(path, lambda: sysctl("ipv4/icmp_echo_ignore_all", "0" if on else "1"))
+
+
+def take_over(path: Path) -> None:
+    """Reset what may have been changed while no daemon was running, or when the last daemon expected a shutdown."""
+    netns.call(path, stop_learning)
+    answer_probes(path, on=True)
+
+
+def set_mtu(path: Path, mtu: int, containers: Mapping[str, tuple[Path, str]]) -> bool:
+    """Set the MTU of all links of the network. Returns whether any had another one.
+
+    Args:
+        containers: the namespace and interface at the other end of each veth link.
+    """
+
+    def inside(interface: str) -> None:
+        with RouteSocket() as route:
+            route.set_mtu(socket.if_nametoindex(interface), mtu)
+
+    def work() -> bool:
+        with RouteSocket() as route:
+            wrong = [link for link in route.all_links() if link.kind in ("veth", "vxlan", "bridge") and link.mtu != mtu]
+            for link in wrong:
+                try:
+                    if link.name in containers:
+                        namespace, interface = containers[link.name]
+                        netns.call(namespace, partial(inside, interface))
+                    route.set_mtu(link.index, mtu)
+                except OSError:
+                    if link.kind != "veth":  # a container may just have exited
+                        raise
+        return bool(wrong)
+
+    return netns.call(path, work)
 
 
 def _read() -> tuple[dict[str, str], dict[str, str]]:

@@ -71,6 +71,7 @@ class SandboxRestorer:
 
     async def reconcile(self, running: Collection[str]) -> None:
         """Keep the sandboxes of `running` and the ingress sandbox, and remove all other sandboxes."""
+        await self._resolver.begin_handover()
         for record in list(self._deps.sandboxes.all()):
             if record.container_id == model.INGRESS_SANDBOX:
                 stays = bool(await self._deps.kernel.namespace_of(record))
@@ -80,6 +81,7 @@ class SandboxRestorer:
                 await self._joiner.leave(record)
             elif record.owned and record.container_id != model.INGRESS_SANDBOX:
                 await self._run_on(record)
+        self._resolver.finish_handover()
         known = {record.netns for record in self._deps.sandboxes.all() if record.owned}
         await self._deps.kernel.sweep(self._namespaces, known)
         await self._deps.kernel.rules.write()

@@ -5,7 +5,7 @@ Invariant: the names that DNS answers always match the sandboxes.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from ipaddress import IPv4Address, IPv6Address
 
 from api.errors import NotFound
@@ -25,6 +25,7 @@ class SandboxStore:
         self._by_container: dict[str, SandboxRecord] = {}
         self._views: dict[str, tuple[SandboxRecord, Sandbox]] = {}
         self.names = NameTable()
+        self.on_change: Callable[[str], None] = lambda container_id: None
 
     def all(self) -> Collection[SandboxRecord]:
         return self._by_container.values()
@@ -68,6 +69,7 @@ class SandboxStore:
         self._by_container[record.container_id] = record
         for made in record.endpoints:
             self.names.add(made)
+        self.on_change(record.container_id)
 
     def forget(self, record: SandboxRecord) -> None:
         """Remove a sandbox. Idempotent; a later sandbox of the same container stays."""
@@ -76,6 +78,7 @@ class SandboxStore:
             self._views.pop(record.container_id, None)
         for made in record.endpoints:
             self.names.remove(made)
+        self.on_change(record.container_id)
 
     def take_up(self, sandbox: SandboxRecord) -> None:
         """Add a sandbox of the daemon's last run, and allocate its addresses."""

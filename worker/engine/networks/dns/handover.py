@@ -1,0 +1,89 @@
+"""Takes the containers' sockets over from the DNS processes of earlier daemons, so that no question is lost at a
+restart or an upgrade. `protocol.py` describes the steps."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import socket
+import struct
+from contextlib import suppress
+from pathlib import Path
+
+from worker.engine.networks.dns import protocol
+
+log = logging.getLogger(__name__)
+
+RESPONSE_S = 5.0
+_CREDENTIALS = struct.Struct("3i")
+
+
+class Handover:
+    """Blocking."""
+
+    def __init__(self) -> None:
+        self.sockets: dict[str, list[socket.socket]] = {}
+        """The UDP and the TCP socket, by the name of the namespace file. A caller that removes an entry owns it."""
+        self._connections: dict[Path, socket.socket] = {}
+
+    def begin(self, directory: Path) -> None:
+        """The old processes keep serving. A process that does not respond is killed."""
+        for path in sorted(directory.glob("*.sock")):
+            connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            connection.settimeout(RESPONSE_S)
+            try:
+                _connect(connection, path)
+                self._receive(connection)
+            except OSError as error:
+                if isinstance(error, TimeoutError):
+                    _kill(connection)
+                connection.close()
+                path.unlink(missing_ok=True)
+            else:
+                self._connections[path] = connection
+
+    def _receive(self, connection: socket.socket) -> None:
+        while True:
+            packet, sockets = protocol.receive_nowait(connection)
+            kinds = [(each.family, each.type) for each in sockets]
+            name = packet.decode(errors="replace")
+            if kinds == [(socket.AF_INET, socket.SOCK_DGRAM), (socket.AF_INET, socket.SOCK_STREAM)]:
+                sockets, self.sockets[name] = self.sockets.get(name, []), sockets
+            for each in sockets:
+                each.close()
+            if packet == protocol.HANDOVER_END:
+                return
+            if not packet:
+                raise ConnectionResetError
+
+    def finish(self) -> None:
+        """Tell the old processes to exit."""
+        for path, connection in self._connections.items():
+            with suppress(OSError):
+                connection.send(protocol.HANDOVER_END)
+            path.unlink(missing_ok=True)
+        self.close()
+
+    def close(self) -> None:
+        """Idempotent."""
+        for each in (*self._connections.values(), *(each for pair in self.sockets.values() for each in pair)):
+            each.close()
+        self._connections, self.sockets = {}, {}
+
+
+def _connect(connection: socket.socket, path: Path) -> None:
+    """Through a descriptor, because the path may be too long for a socket address."""
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        connection.connect(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
+
+
+def _kill(connection: socket.socket) -> None:
+    pid = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))[0]
+    if pid > 0:
+        log.warning("killing the previous DNS process, which does not respond pid=%d", pid)
+        with suppress(OSError):
+            os.kill(pid, signal.SIGKILL)

@@ -1,0 +1,73 @@
+"""The names of services and tasks on overlay networks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.types.dataplane import OverlayService
+from worker.engine.networks.overlay.state import addresses_of, balanced
+
+_SHORT_ID = 12
+
+
+class OverlayNames:
+    """Addresses by name and names by address, for each network. Names are case-insensitive."""
+
+    def __init__(self) -> None:
+        self._forward: dict[tuple[str, str], dict[str, list[str]]] = {}
+        """(network id, name) to addresses by the object that has them."""
+        self._backward: dict[tuple[str, str], str] = {}
+
+    def add(self, service: OverlayService) -> None:
+        for name, addresses in _names(service):
+            self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
+        for address, name in _reverse(service):
+            self._backward[service.network_id, address] = name
+
+    def remove(self, service: OverlayService) -> None:
+        for name, _ in _names(service):
+            found = self._forward.get((service.network_id, name), {})
+            found.pop(service.id, None)
+            if not found:
+                self._forward.pop((service.network_id, name), None)
+        for address, _ in _reverse(service):
+            self._backward.pop((service.network_id, address), None)
+
+    def lookup(self, network_id: str, name: str) -> list[str] | None:
+        """Addresses of a name; [] if none of its tasks runs now; None for an unknown name."""
+        found = self._forward.get((network_id, name.lower()))
+        return None if found is None else [address for addresses in found.values() for address in addresses]
+
+    def reverse(self, network_id: str, address: str) -> str | None:
+        return self._backward.get((network_id, address))
+
+
+def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
+    """Each name once, with its addresses."""
+    if not service.name:
+        return
+    addresses = [address for task in service.tasks if task.serving for address in addresses_of(task)]
+    own = [vip for vip, _ in balanced(service)] or addresses
+    names = dict.fromkeys(name.lower() for name in (service.name, *service.aliases))
+    for name in names:
+        yield name, own
+        yield f"tasks.{name}", addresses
+    hosts: dict[str, list[str]] = {}
+    pending: dict[str, list[str]] = {}
+    for task in service.tasks:
+        if task.serving or task.pending:
+            yield task.name.lower(), addresses_of(task)
+            if task.container_id:
+                yield task.container_id[:_SHORT_ID], addresses_of(task)
+            if task.hostname and task.hostname.lower() not in names:
+                (hosts if task.serving else pending).setdefault(task.hostname.lower(), []).extend(addresses_of(task))
+    # Members of a cluster such as etcd must find each other before they can become healthy.
+    yield from (pending | hosts).items()
+
+
+def _reverse(service: OverlayService) -> Iterable[tuple[str, str]]:
+    for vip, _ in balanced(service) if service.name else ():
+        yield vip, service.name
+    for task in service.tasks:
+        for address in addresses_of(task):
+            yield address, task.name

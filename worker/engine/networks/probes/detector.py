@@ -1,0 +1,116 @@
+"""Decides when to probe which node, and whether a node responds. Pure.
+
+A node is judged by the number of probes without a reply, never by the time since its last reply. So a daemon that gets
+no CPU, and sends no probes, does not take other nodes for dead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from worker.engine.networks.overlay.routing import Reachability
+
+TICK_S = 0.1
+"""The period of `due`, and of retries."""
+INTERVAL_S, PER_SECOND = 0.4, 200
+"""Nodes with backends are probed at this interval, or less often if there are too many for this rate."""
+IDLE_INTERVAL_S, IDLE_PER_SECOND = 5.0, 20
+"""The same for nodes that get no traffic from this node."""
+PER_TICK_MAX = 50
+"""Including retries. This bounds the cost when all nodes fall silent at once."""
+LOST_MAX = 8
+"""A node is silent after this many lost probes in a row."""
+RECOVERY_S = 3.0
+"""A silent node must respond for this long. After a reboot it has reported the end of its old tasks by then."""
+ROUND_TRIP_MAX_S = 2.0
+
+assert PER_SECOND + IDLE_PER_SECOND < PER_TICK_MAX / TICK_S
+
+
+@dataclass
+class Peer:
+    backend: bool
+    reachability: Reachability | None = None
+    """None before the first verdict."""
+    unanswered: list[float] = field(default_factory=list)
+    """When the first LOST_MAX probes since the last reply were sent."""
+    attempts: int = 0
+    """The number of all probes since the last reply."""
+    sent_s: float = float("-inf")
+    round_trip_s: float = 0.0
+    """A moving average; 0 before the first reply."""
+    recovering_s: float | None = None
+    """Since when a silent node responds again."""
+
+    @property
+    def lost(self) -> bool:
+        return self.reachability in (Reachability.SILENT, Reachability.NO_CONTACT)
+
+
+class Detector:
+    """The state of all probed nodes, by underlay address."""
+
+    def __init__(self) -> None:
+        self.peers: dict[str, Peer] = {}
+        self._interval_s = {True: INTERVAL_S, False: IDLE_INTERVAL_S}
+
+    def watch(self, backends: Collection[str], others: Collection[str]) -> None:
+        """Probe these nodes from now on, and forget all other nodes."""
+        known, self.peers = self.peers, {}
+        for node in (*backends, *others):
+            peer = known.get(node)
+            # A node that has just started its first backend is alive, whatever became of earlier probes.
+            if peer is None or (node in backends and not peer.backend and peer.lost):
+                peer = Peer(backend=False)
+            peer.backend = node in backends
+            self.peers[node] = peer
+        self._interval_s = {
+            True: max(INTERVAL_S, len(backends) / PER_SECOND),
+            False: max(IDLE_INTERVAL_S, (len(self.peers) - len(backends)) / IDLE_PER_SECOND),
+        }
+
+    def replied(self, node: str, sent_s: float, now_s: float) -> None:
+        peer = self.peers.get(node)
+        if peer is None:
+            return
+        sample_s = min(now_s - sent_s, ROUND_TRIP_MAX_S)
+        peer.round_trip_s += (sample_s - peer.round_trip_s) * (0.25 if peer.round_trip_s else 1)
+        peer.unanswered.clear()
+        peer.attempts = 0
+        if peer.reachability is Reachability.SILENT:
+            peer.recovering_s = now_s if peer.recovering_s is None else peer.recovering_s
+            if now_s - peer.recovering_s < RECOVERY_S:
+                return
+        peer.reachability, peer.recovering_s = Reachability.RESPONDS, None
+
+    def due(self, now_s: float) -> list[str]:
+        """Judge all nodes, and return those to probe now. Call `replied` for all received replies first."""
+        for peer in self.peers.values():
+            if len(peer.unanswered) == LOST_MAX and now_s - peer.unanswered[-1] >= _timeout_s(peer):
+                known = peer.reachability in (Reachability.RESPONDS, Reachability.SILENT)
+                peer.reachability = Reachability.SILENT if known else Reachability.NO_CONTACT
+                peer.recovering_s = None
+        waiting = [node for node, peer in self.peers.items() if self._is_due(peer, now_s)]
+        chosen = sorted(waiting, key=lambda node: self.peers[node].sent_s)[:PER_TICK_MAX]
+        for node in chosen:
+            peer = self.peers[node]
+            peer.sent_s = now_s
+            peer.attempts += 1
+            if len(peer.unanswered) < LOST_MAX:
+                peer.unanswered.append(now_s)
+        return chosen
+
+    def verdicts(self) -> dict[str, Reachability]:
+        return {node: peer.reachability for node, peer in self.peers.items() if peer.reachability is not None}
+
+    def _is_due(self, peer: Peer, now_s: float) -> bool:
+        overdue = bool(peer.unanswered) and now_s - peer.unanswered[0] >= 0.75 * _timeout_s(peer)
+        if overdue and not peer.lost:
+            return True
+        return now_s - peer.sent_s >= self._interval_s[peer.backend] - TICK_S / 2
+
+
+def _timeout_s(peer: Peer) -> float:
+    """The time after which a probe counts as lost."""
+    return 2 * peer.round_trip_s if peer.round_trip_s else ROUND_TRIP_MAX_S / 2

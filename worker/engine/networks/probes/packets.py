@@ -1,0 +1,91 @@
+"""The wire format of probes. Pure.
+
+A probe is an ICMP echo request for the overlay's gateway address, inside VXLAN (RFC 7348). Every node has that address
+on the overlay's bridge, so the kernel of the receiving node responds, whatever its daemon and its containers do. The
+source is the address of a local endpoint, because the other node knows the way back only to those.
+"""
+
+from __future__ import annotations
+
+import struct
+from ipaddress import IPv4Address
+from typing import NamedTuple
+
+from api.wire.ipam import mac_of
+
+BROADCAST = b"\xff" * 6
+ECHO_ID = 0x5348
+"""The ICMP identifier of all probes."""
+_VXLAN_HAS_VNI = 0x08000000
+_IPV4, _ICMP, _ECHO_REQUEST = 0x0800, 1, 8
+_ETHERNET_BYTES, _IP_BYTES, _IP6_BYTES, _UDP_BYTES, _ICMP_BYTES = 14, 20, 40, 8, 8
+_PAYLOAD = struct.Struct("!Q")
+
+REPLY_FILTER = (
+    (0x28, 0, 0, 12),  # load the EtherType
+    (0x15, 0, 7, _IPV4),
+    (0x30, 0, 0, 23),  # load the IP protocol
+    (0x15, 0, 5, _ICMP),
+    (0x30, 0, 0, 34),  # load the ICMP type
+    (0x15, 0, 3, 0),
+    (0x28, 0, 0, 38),  # load the ICMP identifier
+    (0x15, 0, 1, ECHO_ID),
+    (0x06, 0, 0, 128),  # accept
+    (0x06, 0, 0, 0),  # reject
+)
+"""A classic BPF program that accepts only replies to probes: (code, jump if true, jump if false, operand)."""
+
+
+class Reply(NamedTuple):
+    token: int
+    mac: bytes
+    """Of the bridge that has responded."""
+
+
+def request(vni: int, source: str, gateway: str, mac: bytes, token: int) -> bytes:
+    """The UDP payload of a probe.
+
+    Args:
+        mac: of the other node's bridge; BROADCAST if it is unknown.
+        token: a random 64-bit number that the reply repeats.
+    """
+    icmp = _with_checksum(struct.pack("!BBHHH", _ECHO_REQUEST, 0, 0, ECHO_ID, 0) + _PAYLOAD.pack(token), at=2)
+    header = struct.pack("!BBHHHBBH", 0x45, 0, _IP_BYTES + len(icmp), 0, 0, 64, _ICMP, 0)
+    ip = _with_checksum(header + IPv4Address(source).packed + IPv4Address(gateway).packed, at=10)
+    ethernet = mac + bytes.fromhex(mac_of(IPv4Address(source)).replace(":", "")) + struct.pack("!H", _IPV4)
+    return struct.pack("!II", _VXLAN_HAS_VNI, vni << 8) + ethernet + ip + icmp
+
+
+def padded(probe: bytes, size: int, *, ipv6: bool) -> bytes:
+    """A probe whose packet between the nodes has `size` bytes. The padding follows the inner IP packet, so the reply
+    stays small."""
+    return probe.ljust(size - (_IP6_BYTES if ipv6 else _IP_BYTES) - _UDP_BYTES, b"\0")
+
+
+def reply(frame: bytes) -> Reply | None:
+    """Parse a frame that has passed REPLY_FILTER; None if it is too short."""
+    start = _ETHERNET_BYTES + _IP_BYTES + _ICMP_BYTES
+    if len(frame) < start + _PAYLOAD.size:
+        return None
+    return Reply(_PAYLOAD.unpack_from(frame, start)[0], frame[6:12])
+
+
+def drop_replies(link: str, gateway: str) -> str:
+    """nft commands for an overlay's namespace: replies do not reach the container whose address the probe used."""
+    return "\n".join(
+        (
+            "add table netdev shoal_probes",
+            "delete table netdev shoal_probes",
+            "table netdev shoal_probes {",
+            f'  chain ingress {{ type filter hook ingress device "{link}" priority 0; policy accept;',
+            f"    ip saddr {IPv4Address(gateway)} icmp type echo-reply icmp id {ECHO_ID} drop",
+            "  }",
+            "}",
+        )
+    )
+
+
+def _with_checksum(data: bytes, *, at: int) -> bytes:
+    """Insert the Internet checksum (RFC 1071). `data` has an even length."""
+    checksum = -int.from_bytes(data, "big") % 0xFFFF
+    return data[:at] + checksum.to_bytes(2, "big") + data[at + 2 :]

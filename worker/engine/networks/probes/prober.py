@@ -1,0 +1,208 @@
+"""Sends the probes, and reports which nodes respond (docs/design/failover.md)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from base.offload import Pool
+from base.supervise import TaskOwner, to_its_end
+from worker.engine.networks.overlay import vxlan
+from worker.engine.networks.overlay.overlays import Overlays
+from worker.engine.networks.overlay.routing import Reachability
+from worker.engine.networks.probes import packets, paths, sockets
+from worker.engine.networks.probes.detector import ROUND_TRIP_MAX_S, TICK_S, Detector
+from worker.engine.networks.probes.pathmtu import PathMtu
+
+log = logging.getLogger(__name__)
+
+PATHS_S = 0.5
+"""Paths are derived from the whole state, so at most this often while it changes."""
+MEASUREMENTS_PER_TICK = 5
+
+
+class PeerStatus(NamedTuple):
+    node: str
+    port: int
+    reachability: Reachability | None
+    path_mtu: int
+    """0 while unknown."""
+
+
+class _Sent(NamedTuple):
+    node: str
+    path: paths.Path
+    sent_s: float
+    size: int
+    """0 for a probe without padding."""
+
+
+class Prober:
+    """One per daemon. Idle while no other node shares an overlay with this one."""
+
+    def __init__(
+        self, overlays: Overlays, report: Callable[[Mapping[str, Reachability]], Awaitable[None]], mtu_file: Path
+    ) -> None:
+        """
+        Args:
+            report: called when a verdict has changed.
+            mtu_file: keeps `path_mtu` across restarts of the daemon.
+        """
+        self.path_mtu = 0
+        """The smallest MTU of the paths to other nodes; 0 before the first measurement."""
+        self._overlays = overlays
+        self._report = report
+        self._mtu_file = mtu_file
+        self._owner = TaskOwner("prober")
+        self._pool = Pool("prober", 1)
+        self._detector = Detector()
+        self._mtus = PathMtu()
+        self._paths = paths.Paths()
+        self._paths_s = float("-inf")
+        self._working: dict[str, tuple[paths.Path, bytes]] = {}
+        """By node: the path of its last reply, and the MAC address of its bridge on that network."""
+        self._sent: dict[int, _Sent] = {}
+        """Probes without a reply by token, oldest first."""
+        self._senders: dict[bool, socket.socket] = {}
+        self._receivers: dict[str, tuple[int, socket.socket]] = {}
+        """By network id, with the generation of the namespace."""
+        self._verdicts: dict[str, Reachability] = {}
+        self._verdicts_changed = asyncio.Event()
+
+    def start(self) -> None:
+        with suppress(OSError, ValueError):
+            self.path_mtu = int(self._mtu_file.read_text())
+        self._owner.spawn(self._probe(), name="probes")
+        self._owner.spawn(self._publish(), name="verdicts")
+
+    async def close(self) -> None:
+        await self._owner.close()
+        for each in (*self._senders.values(), *(receiver for _, receiver in self._receivers.values())):
+            each.close()
+        await asyncio.to_thread(self._pool.close)
+
+    def peers(self) -> list[PeerStatus]:
+        networks = self._overlays.state.networks
+        return [
+            PeerStatus(node, vxlan.udp_port(network), peer.reachability, self._mtus.of(node))
+            for node, peer in sorted(self._detector.peers.items())
+            if (network := networks.get(self._paths.networks[node][0])) is not None
+        ]
+
+    async def _probe(self) -> None:
+        changed = self._overlays.changed
+        while True:
+            if not self._detector.peers and not self._receivers:
+                await changed.wait()
+            if changed.is_set() and time.monotonic() - self._paths_s >= PATHS_S:
+                changed.clear()
+                await self._update_paths()
+            now_s = time.monotonic()
+            self._receive(now_s)
+            self._send_due(now_s)
+            self._conclude()
+            await asyncio.sleep(TICK_S)
+
+    async def _publish(self) -> None:
+        """In a task of its own, because writing the tables may take longer than a tick."""
+        while True:
+            await self._verdicts_changed.wait()
+            self._verdicts_changed.clear()
+            await self._report(self._verdicts)
+
+    async def _update_paths(self) -> None:
+        state, present = self._overlays.state, dict(self._overlays.generations)
+        found = paths.paths(state, present)
+        needed = {network_id for networks in found.networks.values() for network_id in networks}
+        gateways = {network_id: state.networks[network_id].pools[0].gateway for network_id in needed}
+        plain = {node for node, networks in found.networks.items() if not state.networks[networks[0]].encrypted}
+        for network_id, (generation, receiver) in list(self._receivers.items()):
+            if network_id not in needed or generation != present[network_id]:
+                del self._receivers[network_id]
+                await to_its_end(self._pool.run(receiver.close))
+        for network_id in needed - self._receivers.keys():
+            namespace = self._overlays.path(network_id)
+            try:
+                receiver = await to_its_end(self._pool.run(sockets.open_receiver, namespace, gateways[network_id]))
+            except OSError as error:
+                if network_id in self._overlays.generations:
+                    log.warning("failed to open a socket for probes network=%s error=%s", network_id, error)
+                del present[network_id]
+            else:
+                self._receivers[network_id] = present[network_id], receiver
+        if not needed <= self._receivers.keys():
+            found = paths.paths(state, self._receivers)
+        self._paths, self._paths_s = found, time.monotonic()
+        self._working = {node: known for node, known in self._working.items() if found.has(node, known[0])}
+        self._detector.watch(found.backends, found.networks)
+        self._mtus.keep(plain)
+
+    def _receive(self, now_s: float) -> None:
+        for network_id in {sent.path.network_id for sent in self._sent.values()} & self._receivers.keys():
+            for reply in sockets.replies(self._receivers[network_id][1]):
+                if (sent := self._sent.pop(reply.token, None)) is None:
+                    continue
+                if self._paths.has(sent.node, sent.path):
+                    self._working[sent.node] = sent.path, reply.mac
+                self._detector.replied(sent.node, sent.sent_s, now_s)
+                if sent.size:
+                    self._mtus.replied(sent.node, sent.size, now_s)
+        while self._sent and now_s - self._sent[oldest := next(iter(self._sent))].sent_s > 2 * ROUND_TRIP_MAX_S:
+            del self._sent[oldest]
+
+    def _send_due(self, now_s: float) -> None:
+        measurements = 0
+        for node in self._detector.due(now_s):
+            retry = self._detector.peers[node].attempts - 1
+            working = self._working.get(node)
+            if working is None or retry % 2:
+                turn = retry if working is None else retry // 2
+                self._send(_Sent(node, self._paths.choose(node, turn), now_s, 0), packets.BROADCAST)
+                continue
+            path, mac = working
+            self._send(_Sent(node, path, now_s, 0), mac)
+            if not retry and measurements < MEASUREMENTS_PER_TICK and (sizes := self._mtus.sizes(node, now_s)):
+                measurements += 1
+                plain = self._paths.choose(node, 0)  # ESP would add to the size
+                path, mac = working if path.network_id == plain.network_id else (plain, packets.BROADCAST)
+                for size in sizes:
+                    self._send(_Sent(node, path, now_s, size), mac)
+
+    def _send(self, probe: _Sent, mac: bytes) -> None:
+        network = self._overlays.state.networks.get(probe.path.network_id)
+        if network is None:
+            return
+        token, ipv6 = secrets.randbits(64), ":" in probe.node
+        packet = packets.request(network.vni, probe.path.source, network.pools[0].gateway, mac, token)
+        self._sent[token] = probe
+        with suppress(OSError):  # no route, or too large for the host's link: the same as a lost probe
+            if ipv6 not in self._senders:
+                self._senders[ipv6] = sockets.open_sender(ipv6=ipv6)
+            target = (probe.node, vxlan.udp_port(network))
+            self._senders[ipv6].sendto(packets.padded(packet, probe.size, ipv6=ipv6), target)
+
+    def _conclude(self) -> None:
+        verdicts = self._detector.verdicts()
+        if verdicts != self._verdicts:
+            for node, verdict in verdicts.items():
+                before = self._verdicts.get(node)
+                if node not in self._paths.backends:
+                    continue
+                if verdict is Reachability.SILENT and before is not verdict:
+                    log.warning("node does not respond to probes, its tasks get no traffic addr=%s", node)
+                elif before is Reachability.SILENT and before is not verdict:
+                    log.info("node responds to probes again addr=%s", node)
+            self._verdicts = verdicts
+            self._verdicts_changed.set()
+        mtu = self._mtus.smallest([node for node, verdict in verdicts.items() if verdict is Reachability.RESPONDS])
+        if mtu and mtu != self.path_mtu:
+            self.path_mtu = mtu
+            with suppress(OSError):
+                self._mtu_file.write_text(f"{mtu}\n")
