@@ -27,6 +27,10 @@ def main() -> int:
     failover.add_argument("--runs", type=int, default=10, help="deaths per engine (default 10)")
     engines = ["shoald", "dockerd", "dockerd-26"]
     failover.add_argument("--engines", nargs="+", choices=engines, default=["shoald", "dockerd-26"])
+    outage = commands.add_parser("outage", help="failed requests at power losses, daemon outages, drains, updates")
+    outage.add_argument("--turns", type=int, default=3, help="of each event and engine (default 3)")
+    outage.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
+    outage.add_argument("--only", default="", help="a part of an event's name")
     engine = commands.add_parser("engine", help="exec, containers, logs, copies, memory, restart of one host")
     engine.add_argument("--quick", action="store_true", help="a fifth of the work")
     api = commands.add_parser("api", help="single requests of one host, and what a container costs without an engine")
@@ -69,6 +73,7 @@ def main() -> int:
     from benchmarks import failover as failover_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
+    from benchmarks import outage as outage_benchmark
     from benchmarks import registry as registry_benchmark
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
@@ -102,6 +107,8 @@ def main() -> int:
             images_benchmark.run(turns=arguments.turns, size_mb=arguments.size, memory_mb=arguments.memory)
         elif arguments.what == "network":
             network_benchmark.run(turns=arguments.turns, reach=arguments.reach)
+        elif arguments.what == "outage":
+            outage_benchmark.run(turns=arguments.turns, engines=arguments.engines, only=arguments.only)
         elif arguments.what == "failover":
             failover_benchmark.run(runs=arguments.runs, engines=arguments.engines)
         else:

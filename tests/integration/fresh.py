@@ -50,7 +50,8 @@ def system(release: str) -> Path:
         package.unlink()
         unfinished = PLACE / f"{release}.new"
         shutil.rmtree(unfinished, ignore_errors=True)
-        make = [PLACE / "usr/bin/mmdebstrap", "--mode=root", "--variant=important", f"--keyring={KEYS}"]
+        make: list[str | Path] = [PLACE / "usr/bin/mmdebstrap", "--mode=root", "--variant=important"]
+        make += [f"--keyring={KEYS}"]
         make += ["--aptopt=APT::Sandbox::User root", "--dpkgopt=force-unsafe-io", release, unfinished, mirror()]
         subprocess.run(make, check=True)
         unfinished.rename(place)

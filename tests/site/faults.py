@@ -72,14 +72,29 @@ def power_off_leader(site: Site) -> None:
     _fail_over(site, site.leader())
 
 
+def reboot_worker(site: Site) -> None:
+    site.ensure_app_task(site.other_worker)
+    _reboot(site, site.other_worker)
+
+
+def reboot_leader(site: Site) -> None:
+    leader = site.leader()
+    site.ensure_app_task(leader)
+    _reboot(site, leader)
+
+
 def power_off_database_node(site: Site) -> None:
     _power_off(site, site.database_node)
     site.lab.start(site.database_node, timeout_s=DEADLINE_S)
 
 
 def kill_daemon_of_database_node(site: Site) -> None:
-    """As after a partition, but the old server is reachable all the time."""
+    """The database keeps running, and also serves the replacement of the node's app task."""
+    site.ensure_app_task(site.database_node)
+    (before,) = site.tasks(DATABASE)
     _kill_daemon(site, site.database_node)
+    site.wait_recovered()
+    assert [task["ID"] for task in site.tasks(DATABASE)] == [before["ID"]]
 
 
 def kill_daemon_of_leader(site: Site) -> None:
@@ -123,6 +138,12 @@ def _fail_over(site: Site, node: str) -> None:
     site.lab.start(node, timeout_s=DEADLINE_S)
 
 
+def _reboot(site: Site, node: str) -> None:
+    site.avoid(node)
+    site.lab.shut_down(node, timeout_s=DEADLINE_S)
+    site.lab.start(node, timeout_s=DEADLINE_S)
+
+
 def _kill_daemon(site: Site, node: str) -> None:
     site.avoid(node)
     site.lab.kill(node)
@@ -132,22 +153,25 @@ def _kill_daemon(site: Site, node: str) -> None:
     site.lab.start(node, timeout_s=DEADLINE_S)
 
 
-# A planned change of the app fails no request. The other limits leave a wide margin for a busy machine.
+# A planned change fails no request, nor does a daemon that is down.
+# The other limits leave a wide margin for a busy machine.
 NO_FAILURE = Limit(failed=0)
-FAILOVER = Limit(outage_s=60)
+FAILOVER = Limit(outage_s=20)
 DATABASE_DOWN = Limit(outage_s=120)
 
 FAULTS = (
     Fault("rolling update", rolling_update, NO_FAILURE),
     Fault("failed update", failed_update, NO_FAILURE),
     Fault("drain of a worker", drain_worker, NO_FAILURE),
+    Fault("reboot of a worker", reboot_worker, NO_FAILURE),
+    Fault("reboot of the leader", reboot_leader, NO_FAILURE, full_only=True),
     Fault("partition of a worker", partition_worker, FAILOVER, full_only=True),
     Fault("power loss of a worker", power_off_worker, FAILOVER),
     Fault("power loss of the leader", power_off_leader, FAILOVER),
-    Fault("shoald killed for 30 s on the leader", kill_daemon_of_leader, FAILOVER, full_only=True),
+    Fault("shoald killed for 30 s on the leader", kill_daemon_of_leader, NO_FAILURE, full_only=True),
     Fault("drain of the database's node", drain_database_node, DATABASE_DOWN, full_only=True),
     Fault("power loss of the database's node", power_off_database_node, DATABASE_DOWN, full_only=True),
     Fault("partition of the database's node", partition_database_node, DATABASE_DOWN),
-    Fault("shoald killed for 30 s on the database's node", kill_daemon_of_database_node, DATABASE_DOWN),
+    Fault("shoald killed for 30 s on the database's node", kill_daemon_of_database_node, NO_FAILURE),
     Fault("restart of the database", restart_database, DATABASE_DOWN),  # keep it last: it checks the volume
 )
