@@ -14,6 +14,7 @@ from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
 from manager.cron.schedule import is_labelled
+from manager.labels.stopdelay import stop_delay_ns
 
 STOP_WAIT_NS: Final = 60 * NS
 """A successor waits no longer for the end of an earlier task: a long grace period must not leave its slot empty."""
@@ -104,7 +105,7 @@ def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) 
     if any(_may_share_data(task, other) for other in stopping):
         return None
     if stopping:
-        return max(other.meta.updated_at for other in stopping) + STOP_WAIT_NS
+        return max(other.meta.updated_at for other in stopping) + stop_delay_ns(task.labels) + STOP_WAIT_NS
     if not before:
         return 0
     last = before[-1]

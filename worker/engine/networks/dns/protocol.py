@@ -31,13 +31,13 @@ REFRESH = b"?"
 HANDOVER_END = b"/"
 
 
-class SetService(msgspec.Struct, tag=True):
+class SetService(msgspec.Struct, tag="service"):
     key: str
     service: OverlayService | None
     """None: removed."""
 
 
-class SetContainer(msgspec.Struct, tag=True):
+class SetContainer(msgspec.Struct, tag="container"):
     container_id: str
     sandbox: SandboxRecord | None
     """None: removed."""
@@ -47,7 +47,7 @@ class SetContainer(msgspec.Struct, tag=True):
     """The servers for all other names."""
 
 
-class Listen(msgspec.Struct, tag=True):
+class Listen(msgspec.Struct, tag="listen"):
     """Comes with the container's UDP and TCP socket."""
 
     namespace: str
@@ -55,17 +55,17 @@ class Listen(msgspec.Struct, tag=True):
     container_id: str
 
 
-class Close(msgspec.Struct, tag=True):
+class Close(msgspec.Struct, tag="close"):
     namespace: str
 
 
-class Sync(msgspec.Struct, tag=True):
+class Sync(msgspec.Struct, tag="sync"):
     """The process responds with the number, in decimal, when all earlier updates have taken effect."""
 
     number: int
 
 
-class Refreshed(msgspec.Struct, tag=True):
+class Refreshed(msgspec.Struct, tag="refreshed"):
     """The response to REFRESH: all upstream servers sent so far are current."""
 
     number: int
