@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from api.errors import NotFound
-from api.types.objects import Node, NodeState, Service, SwarmNetwork, TaskState
+from api.types.objects import Node, NodeState, Service, SwarmNetwork
 from manager import operations as ops
 from manager.allocator.networks import has_virtual_ips, of_nodes, wanted_networks
 from manager.allocator.ports import is_allocated
@@ -35,7 +35,7 @@ def service_settled(view: View, service: Service) -> bool:
     if service.job is not None or has_runs(service):  # their tasks keep their spec
         return True
     return service.update_status is not None or not any(
-        is_dirty(task, service) for task in view.tasks_of_service(service.id) if task.desired_state <= TaskState.RUNNING
+        is_dirty(task, service) for task in view.tasks_of_service(service.id) if task.wanted
     )
 
 

@@ -57,6 +57,8 @@ class Raft(Protocol):
 
     async def read_barrier(self, timeout: float = 10.0) -> int: ...
 
+    def disk_stall_s(self) -> float: ...
+
 
 class LeaderLink:
     """Satisfies `manager.controlapi.control.Leader`; its `serve` answers other managers."""
@@ -82,11 +84,19 @@ class LeaderLink:
         self._handlers = handlers
 
     async def read_barrier(self) -> None:
-        """Raises Unavailable with Docker's words when no leader with a majority answers."""
+        """Raises Unavailable when no leader with a majority answers, or this manager's disk hangs."""
         try:
             await self._raft.read_barrier(LEADER_WAIT_S)
         except errors.Unavailable:
-            raise errors.Unavailable(NO_LEADER) from None
+            raise self._unavailable() from None
+
+    def _unavailable(self) -> errors.Unavailable:
+        if stall_s := self._raft.disk_stall_s():
+            return errors.Unavailable(
+                f"this manager cannot serve the swarm's state: a write of its Raft log has been waiting for the disk "
+                f"for {stall_s:.0f} s. Check the disk that holds its data root, or ask another manager"
+            )
+        return errors.Unavailable(NO_LEADER)
 
     async def execute(self, operation: ops.Operation) -> Any:
         """Run on the leader.
@@ -108,7 +118,7 @@ class LeaderLink:
                 if not _nothing_done(error):
                     raise
             if loop.time() >= deadline:
-                raise errors.Unavailable(NO_LEADER)
+                raise self._unavailable()
             await asyncio.sleep(POLL_S)
 
     async def execute_anywhere(self, operation: ops.Operation, addrs: Sequence[str]) -> bool:

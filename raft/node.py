@@ -99,6 +99,7 @@ class RaftNode:
         self._crowd = 0
         """Proposals under way at the time of the last sending."""
         self._writing_since: float | None = None
+        self._logged_stall: float | None = None
         self._broken = asyncio.Event()
         self._failure: Exception | None = None
 
@@ -180,13 +181,21 @@ class RaftNode:
 
     def _maybe_yield_leadership(self) -> None:
         """A leader with a hanging disk sends heartbeats but can't answer its callers: let another member lead."""
-        limit_s = 2 * self._config.limits.election_tick * self._config.tick_s
-        since = self._writing_since
-        if since is None or self._core.leading is None or asyncio.get_running_loop().time() - since < limit_s:
+        if self._core.leading is None or not self.disk_stall_s():
             return
-        log.warning("raft leader's disk hangs, handing leadership over")
-        with suppress(ShoalError):  # nobody else to lead
+        outcome = "no other member can lead"
+        with suppress(ShoalError):
             self._core.transfer(None)
+            outcome = "handing leadership over"
+        if self._logged_stall != self._writing_since:
+            self._logged_stall = self._writing_since
+            log.warning("raft leader's disk hangs, %s", outcome)
+
+    def disk_stall_s(self) -> float:
+        """For how long a write of the log has been waiting for the disk; 0 below two election timeouts."""
+        since = self._writing_since
+        waited_s = 0.0 if since is None else asyncio.get_running_loop().time() - since
+        return waited_s if waited_s >= 2 * self._config.limits.election_tick * self._config.tick_s else 0.0
 
     def _pump(self) -> None:
         """After every input: send early messages, and wake the worker for the rest."""

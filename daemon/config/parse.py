@@ -38,7 +38,7 @@ def _called(key: str, read: Callable[[str], object], text: Any) -> str:
 def number(key: str, value: Any) -> int:
     try:
         return int(value)
-    except (TypeError, ValueError):
+    except (TypeError, ValueError, OverflowError):
         raise InvalidArgument(f"{key}: {value!r} is not a whole number") from None
 
 
@@ -101,7 +101,7 @@ def _pool(item: Any) -> AddressPool:
         item = dict(part.partition("=")[::2] for part in item.split(","))
     try:
         pool = AddressPool(base=str(ipaddress.ip_network(item["base"])), size=int(item["size"]))
-    except (KeyError, TypeError, ValueError) as error:
+    except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise InvalidArgument(f"default-address-pools: needs base and size: {error}") from None
     if pool.size < ipaddress.ip_network(pool.base).prefixlen:
         raise InvalidArgument(f"default-address-pools: size {pool.size} is larger than its base {pool.base}")

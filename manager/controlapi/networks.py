@@ -12,7 +12,7 @@ import msgspec
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
-from api.types.objects import Attachment, Service, SwarmNetwork, Task, TaskState
+from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from api.wire import nodenetworks
 from api.wire.ipam import make_subnet
@@ -104,7 +104,7 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
         if any(each.target == network.id for spec in specs_in_use(service) for each in spec.task_template.networks):
             raise Forbidden(f"network {network.id} is in use by service {service.id}")
     for task in view.all(Task):
-        wanted = task.desired_state <= TaskState.RUNNING and not task.status.state.terminal
+        wanted = task.wanted and not task.status.state.terminal
         wanted = wanted and view.get(Service, task.service_id) is not None
         if wanted and network.id in task.on_networks:
             raise Forbidden(f"network {network.spec.name} is in use by task {task.id}")

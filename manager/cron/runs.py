@@ -78,6 +78,8 @@ def initial(view: View, service: Service, now: int) -> ScheduleStatus | None:
 
 def migrated(service: Service, tasks: Sequence[Task]) -> Service:
     """The service with its state, if a leader of 0.1.0 wrote it last: there the last change counted as the last run."""
+    if service.schedule is not None and not cron.is_labelled(service.spec.labels):  # an automatic rollback
+        return replace(service, schedule=None)
     if service.schedule is not None or cron.of_labels(service.spec.labels) is None:
         return service
     status = ScheduleStatus(handled_until=service.meta.updated_at, run=_inferred(service, tasks))

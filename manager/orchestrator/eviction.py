@@ -56,6 +56,18 @@ class Budget(msgspec.Struct):
             self.spare -= 1
 
 
+class _Case(msgspec.Struct, frozen=True):
+    """A task that has to leave its node."""
+
+    task: Task
+    eviction: Eviction
+    successors: list[Task]
+    update: bool
+    """It is the slot's turn in an update."""
+    movable: bool
+    """The task gets a successor on another node."""
+
+
 def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[str]) -> Budget:
     """`updating`: the slots that an update replaces in the same plan."""
     minimum = availability.min_available(context.service.spec.labels)
@@ -94,43 +106,60 @@ def plan_with_evictions(
     context: Context, slot: Slot, budget: Budget, *, may_update: bool, may_create: bool = True
 ) -> SlotPlan:
     """As `plan_slot`, but a running task that has to leave its node is kept for as long as it is needed."""
+    live = slot.live
+    if len(live) == 1 and not may_update and _runs(live[0]) and not live[0].eviction and fits(live[0], context.nodes):
+        return SlotPlan()  # nearly all slots
     if (cancelled := plan_cancellation(context, slot)) is not None:
         return cancelled
-    running = [task for task in slot.tasks if _runs(task)]
+    running = [task for task in live if _runs(task)]
     leaving = [(task, cause) for task in running if (cause := _cause(context, task)) is not None]
-    if not leaving:
-        return plan_slot(context, slot, may_update=may_update, may_create=may_create)
-    task, cause = max(reversed(leaving), key=lambda each: each[1] is not EvictionCause.NODE_DOWN)
-    successors = _successors(slot, task)
-    if any(_runs(each) and _cause(context, each) is None for each in successors):
-        return SlotPlan([given_up(context, task)])
-    if len(running) > len(leaving):  # an older task still serves
-        return plan_slot(context, slot, may_update=may_update, may_create=may_create)
+    plan = None
+    if leaving:
+        task, cause = max(reversed(leaving), key=lambda each: each[1] is not EvictionCause.NODE_DOWN)
+        case = _Case(
+            task,
+            _eviction(context, task, cause),
+            _successors(slot, task),
+            update=may_update and is_outdated(context, slot),
+            movable=may_create and not slot.node_id and not runs_once(task),
+        )
+        if any(_runs(each) and _cause(context, each) is None for each in case.successors):
+            return SlotPlan([given_up(context, task)])
+        if len(leaving) == len(running):  # else an older task still serves
+            down = cause is EvictionCause.NODE_DOWN
+            plan = _plan_down(context, slot, case) if down else _plan_handover(context, slot, case, budget)
+    return plan or plan_slot(context, slot, may_update=may_update, may_create=may_create)
 
-    update = may_update and is_outdated(context, slot)
-    movable = may_create and not slot.node_id and not runs_once(task)
-    eviction = _eviction(context, task, cause)
-    beside = False
-    if cause is EvictionCause.NODE_DOWN:
-        if any(_has_node(context, each) for each in successors) or (update and not successors):
-            return plan_slot(context, slot, may_update=may_update, may_create=may_create)
-    else:
-        beside = movable and starts_beside(context.service, task.spec)
-        needed = beside or (budget.exhausted and not update)
-        if not needed or context.now >= eviction.deadline or _blocks(task, successors):
-            if cause is EvictionCause.REBALANCE and (context.now >= eviction.deadline or budget.exhausted):
-                return _cancel(context, task, successors)
-            if not update:
-                budget.take()
-            if successors or cause is EvictionCause.REBALANCE:
-                return SlotPlan([given_up(context, task)])
-            return plan_slot(context, slot, may_update=may_update, may_create=may_create)
-        movable = beside
 
+def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
+    """None: the task is given up."""
+    if any(_has_node(context, each) for each in case.successors) or (case.update and not case.successors):
+        return None
+    return _keep(context, slot, case, may_create=case.movable, beside=False)
+
+
+def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) -> SlotPlan | None:
+    """For a task whose node is up. None: it stops first, like any task that does not fit its node."""
+    task, moving = case.task, case.eviction.cause is EvictionCause.REBALANCE
+    beside = case.movable and starts_beside(context.service, task.spec)
+    expired = context.now >= case.eviction.deadline
+    if (beside or (budget.exhausted and not case.update)) and not expired and not _blocks(task, case.successors):
+        return _keep(context, slot, case, may_create=beside, beside=beside)
+    if moving and (expired or budget.exhausted):
+        return _cancel(context, task, case.successors)
+    if not case.update:
+        budget.take()
+    # A successor is released by the next plan, which measures its wait from the order to stop.
+    return SlotPlan([given_up(context, task)]) if case.successors or moving else None
+
+
+def _keep(context: Context, slot: Slot, case: _Case, *, may_create: bool, beside: bool) -> SlotPlan:
+    """The task stays, and the rest of the slot is planned as if it were gone."""
+    task, eviction = case.task, case.eviction
     rest = _rest(context, slot, task, eviction.since)
-    plan = plan_slot(context, rest, may_update=update, may_create=movable)
+    plan = plan_slot(context, rest, may_update=case.update, may_create=may_create)
     plan.puts = _held(context, plan.puts, rest, task, beside=beside)
-    eviction = replace(eviction, reason=_reason(context, cause, rest, beside=beside))
+    eviction = replace(eviction, reason=_reason(context, eviction.cause, rest, beside=beside))
     if eviction != task.eviction:
         plan.puts.insert(0, replace(task, eviction=eviction))
     if eviction.deadline:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -47,20 +48,20 @@ class MixedSwarm:
     """Three managers and a worker, each of which runs the old release or this checkout."""
 
     def __init__(self, lab: Lab, release: Release, tree: Path, program: list[str]) -> None:
-        self.lab, self.release, self.tree, self._program = lab, release, tree, program
+        self.lab, self.release, self.tree, self.program = lab, release, tree, program
 
     def install_release(self, host: str) -> None:
         """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
         self.lab.stop(host)
         assert self.lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
         self.lab.power_off(host)
-        self.lab.start(host, program=self._program)
+        self.lab.start(host, program=self.program)
 
     def upgrade(self, host: str) -> None:
         self._replace(host, [], VERSION)
 
     def downgrade(self, host: str) -> None:
-        self._replace(host, self._program, self.release.version)
+        self._replace(host, self.program, self.release.version)
 
     def _replace(self, host: str, program: list[str], release: str) -> None:
         self.lab.stop(host)
@@ -217,3 +218,63 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
             mixed.upgrade(host)
         for command in newer_features(release):
             Today(lab.socket("m1")).ok(*command)
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mixed", RELEASES[:1], indirect=True, ids=lambda release: release.commit)
+def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: MixedSwarm) -> None:
+    lab, docker = mixed.lab, Today(mixed.lab.socket("m1"))
+    create, sleep = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name"), ("busybox", "sleep", "1000")
+    docker.ok(*create, "trial", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *sleep)
+    docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *sleep)
+    docker.ok(*create, "pinned", "--constraint", "node.hostname==w1", *sleep)
+    schedule = ("--label", "shoal.schedule=*/5 * * * * *", "--restart-condition", "none", "--replicas", "0")
+    docker.ok(*create, "backup", *schedule, *sleep)
+
+    def running(service: str) -> list[dict[str, Any]]:
+        query = f'/v1.44/tasks?filters={{"service":["{service}"],"desired-state":["running"]}}'
+        response = docker.http("GET", query)
+        return (
+            [each for each in response.value if each["Status"]["State"] == "running"] if response.status == 200 else []
+        )
+
+    def await_versions(*expected: int) -> None:
+        def versions() -> list[int]:
+            return sorted(int(each["Spec"]["ContainerSpec"]["Env"][0][2:]) for each in running("trial"))
+
+        until(lambda: versions() == list(expected), timeout_s=60, what=f"the versions {expected}")
+
+    await_versions(1, 1, 1)
+    docker.ok("service", "update", "-d", "--env-add", "V=2", "trial")
+    await_versions(1, 1, 2)
+    docker.ok("service", "update", "-d", "--label-add", "team=a", "trial")  # 0.1.0 loses the previous spec here
+    until(lambda: all(map(running, ("db", "pinned", "backup"))), timeout_s=60, what="all services")
+    home, containers = running("db")[0]["NodeID"], task_containers(lab)
+
+    for host in MANAGERS:
+        mixed.upgrade(host)
+    for host in MANAGERS:
+        mixed.downgrade(host)
+    for service in ("trial", "db", "backup"):  # the old leader drops the state
+        docker.ok("service", "update", "-d", "--label-add", "team=b", service)
+    for host in MANAGERS:
+        mixed.upgrade(host)
+    assert task_containers(lab) == containers
+
+    docker.ok("swarm", "update", "--dispatcher-heartbeat", "2s")
+    docker.ok("service", "scale", "-d", "trial=4", "db=0")
+    await_versions(1, 1, 1, 2)
+    docker.ok("service", "rollback", "-d", "trial")
+    await_versions(1, 1, 1)
+    docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *sleep)
+    until(lambda: len(running("crowd")) == 4, timeout_s=60, what="a crowded home node")
+    docker.ok("service", "scale", "-d", "db=1")
+    assert until(lambda: running("db"), timeout_s=60, what="the database")[0]["NodeID"] == home
+
+    (pinned,) = running("pinned")  # on a worker of the old release
+    lab.kill("w1")
+    until(lambda: not running("pinned"), timeout_s=120, what="w1 to be down")
+    lab.start("w1", program=mixed.program)
+    assert until(lambda: running("pinned"), timeout_s=60, what="the pinned task")[0]["Status"] == pinned["Status"]
+    assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in task_containers(lab)["w1"]

@@ -25,7 +25,8 @@ def cluster():
         yield lab
 
 
-def test_a_new_task_starts_after_the_old_container_has_exited(cluster):
+def test_a_new_task_starts_after_the_old_container_has_exited(cluster, monkeypatch):
+    monkeypatch.delenv("DOCKER_API_VERSION")
     manager = Swarm(cluster)
     body = spec("db", *WRITER, container=CONTAINER, task={"Placement": {"Constraints": ["node.hostname==w1"]}})
     manager.create(body)
@@ -33,6 +34,8 @@ def test_a_new_task_starts_after_the_old_container_has_exited(cluster):
 
     cluster.kill("w1")
     manager.until(lambda: manager.tasks("db", "pending"), "db", "the node to count as down", timeout_s=60)
+    for replicas in (0, 1):  # the node gets the order to stop the task together with its successor
+        manager.docker.ok("service", "scale", "--detach", f"db={replicas}")
     cluster.start("w1")
     (second,) = manager.running("db", timeout_s=60)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import logging
 import time
 
 import hypothesis
@@ -32,6 +33,7 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=20)
     parser.add_argument("--seed", type=int, default=1000, help="the first; each batch of examples takes the next")
     given = parser.parse_args()
+    logging.disable(logging.WARNING)  # failed tasks
     deadline = time.monotonic() + 60 * given.minutes
     for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, itertools.count(given.seed)):
         search(seed)

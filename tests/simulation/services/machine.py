@@ -332,8 +332,8 @@ class Swarm(RuleBasedStateMachine):
             return
         if is_scheduled(spec) and spec.mode.replicated is not None:  # the spec has the run's size in a mixed swarm
             return
-        witnesses = {task.meta.created_at for task in tasks}
-        record.homes = {slot: home for slot, home in record.homes.items() if home[0] in witnesses}
+        witnesses = {(task.slot, task.meta.created_at) for task in tasks}
+        record.homes = {slot: home for slot, home in record.homes.items() if (slot, home[0]) in witnesses}
         record.schedule_since = self.oracle.now
         self.world.drop_state(name)
 

@@ -53,6 +53,7 @@ def test_address_pools_have_docker_s_form(tmp_path: Path) -> None:
         ({}, ["--log-level", "loud"], "log-level"),
         ({}, ["--mtu", "big"], "mtu"),
         ({}, ["--default-address-pool", "base=10.0.0.0/24,size=16"], "default-address-pools"),
+        ({"default-address-pools": [{"base": "10.0.0.0/16", "size": float("inf")}]}, [], "default-address-pools"),
     ],
 )
 def test_what_is_wrong_is_named(tmp_path: Path, settings: dict[str, Any], flags: list[str], words: str) -> None:

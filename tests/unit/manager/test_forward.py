@@ -19,12 +19,18 @@ class Leads:
     leader_id: int = 1
     leader_addr: str = ""
     raft_id: int = 1
+    stall_s: float = 0
 
     def status(self) -> Leads:
         return self
 
     async def read_barrier(self, timeout: float = 10.0) -> int:
+        if self.stall_s or not self.leader_id:
+            raise Unavailable("no leader answers")
         return 0
+
+    def disk_stall_s(self) -> float:
+        return self.stall_s
 
 
 def link(*outcomes: Any) -> tuple[LeaderLink, list[Any]]:
@@ -54,3 +60,11 @@ async def test_what_may_have_been_done_is_not_done_twice(error: Unavailable) -> 
     with pytest.raises(Unavailable, match=error.message[:20]):
         await way.execute(ops.RotateRoot())
     assert left == ["twice"]
+
+
+@pytest.mark.parametrize(
+    ("raft", "cause"), [(Leads(stall_s=12), "waiting for the disk for 12 s"), (Leads(leader_id=0), "too few managers")]
+)
+async def test_a_read_that_fails_names_a_stalled_disk(raft: Leads, cause: str) -> None:
+    with pytest.raises(Unavailable, match=cause):
+        await LeaderLink(raft, lambda addr: pytest.fail("nobody else is asked")).read_barrier()

@@ -305,6 +305,7 @@ async def test_a_leader_whose_disk_hangs_lets_another_lead(group: Group) -> None
             while (await group.leader()) is leader:
                 await asyncio.sleep(0.01)
         await (await group.leader()).node.propose(b"b=1")
+        assert leader.node.disk_stall_s() > 0
     finally:
         released.set()
     with contextlib.suppress(Unavailable):
