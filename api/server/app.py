@@ -54,7 +54,8 @@ class Router:
     def __init__(self, routes: Iterable[Route]) -> None:
         self._routes: dict[tuple[str, str], list[tuple[re.Pattern[str], Route]]] = {}
         for route in routes:
-            pattern = re.compile(_VARIABLE.sub(lambda m: f"(?P<{m[1]}>{m[2] or '[^/]+'})", route.path) + "/?")
+            path = route.path.replace("{name}", "{name:.+?}") if route.slashes else route.path
+            pattern = re.compile(_VARIABLE.sub(lambda m: f"(?P<{m[1]}>{m[2] or '[^/]+'})", path) + "/?")
             self._routes.setdefault((route.method, _first(route.path)), []).append((pattern, route))
 
     def find(self, method: str, path: str) -> tuple[Route, dict[str, str]]:

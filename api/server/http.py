@@ -62,6 +62,8 @@ class Route(msgspec.Struct, frozen=True):
     handler: Handler
     cancellable: bool | None = None
     """Whether the handler is cancelled when the client leaves. None: reads are, changes run to their end."""
+    slashes: bool = False
+    """`{name}` may hold slashes, too. For a released route, whose `path` is a label of metrics and cannot change."""
 
 
 async def read_json(request: web.Request, kind: type[T], *, optional: bool = False) -> T:

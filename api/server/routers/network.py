@@ -128,10 +128,10 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
         Route("GET", "/networks", list_networks),
         Route("POST", "/networks/create", create),
         Route("POST", "/networks/prune", prune),
-        Route("GET", "/networks/{name}", inspect),
-        Route("POST", "/networks/{name}/connect", connect),
-        Route("POST", "/networks/{name}/disconnect", disconnect),
-        Route("DELETE", "/networks/{name}", remove),
+        Route("GET", "/networks/{name}", inspect, slashes=True),
+        Route("POST", "/networks/{name}/connect", connect, slashes=True),
+        Route("POST", "/networks/{name}/disconnect", disconnect, slashes=True),
+        Route("DELETE", "/networks/{name}", remove, slashes=True),
     ]
 
 

@@ -194,3 +194,16 @@ def test_what_is_wrong_with_networks_of_a_swarm_that_there_is_not(v1_44: Api) ->
         refused = v1_44("POST", "/networks/create", {"Name": "one", **body})
         assert refused.status >= 400
         assert text in refused.message
+
+
+def test_a_network_name_may_contain_a_slash(v1_44: Api) -> None:
+    """As those of Vagrant's docker provider do."""
+    name = "vagrant_network_192.168.56.0/24"
+    v1_44.ok("POST", "/networks/create", {"Name": name})
+    container = v1_44.create()
+    v1_44.ok("POST", f"/networks/{name}/connect", {"Container": container})
+    assert name in v1_44.inspect(container)["NetworkSettings"]["Networks"]
+    assert v1_44.ok("GET", f"/networks/{name}")["Name"] == v1_44.ok("GET", f"/networks/{name}/")["Name"] == name
+    v1_44.ok("POST", f"/networks/{name}/disconnect", {"Container": container})
+    v1_44.ok("DELETE", f"/networks/{name}")
+    assert v1_44("GET", f"/networks/{name}").status == 404
