@@ -47,20 +47,31 @@ def check_child_cgroups_count(api: Api) -> None:
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 
-def check_oom_kill_is_reported_at_once(api: Api, host: dict | None = None) -> None:
-    container = api.run(host={"Memory": 16 * MIB, "MemorySwap": 16 * MIB} | (host or {}))
+def oom_events(api: Api, container: str) -> int:
+    now = api.ok("GET", "/info")["SystemTime"]
+    found = api("GET", "/events", since=1, until=now, filters={"container": [container], "event": ["oom"]})
+    return len([json.loads(line) for line in found.body.splitlines()])
 
-    def events() -> int:
-        now = api.ok("GET", "/info")["SystemTime"]
-        found = api("GET", "/events", since=1, until=now, filters={"container": [container], "event": ["oom"]})
-        return len([json.loads(line) for line in found.body.splitlines()])
+
+def check_oom_kill_is_reported_at_once(api: Api) -> None:
+    container = api.run(host={"Memory": 16 * MIB, "MemorySwap": 16 * MIB})
 
     assert api.exec(container, "dd", "if=/dev/zero", "of=/dev/null", "bs=64M", "count=1")[0] == 137
-    eventually(events, 10)
+    eventually(lambda: oom_events(api, container), 10)
     state = api.inspect(container)["State"]
     assert (state["Running"], state["OOMKilled"]) == (True, True)
     api.ok("POST", f"/containers/{container}/stop", t=0)
-    assert events() == 1, "the end of the container is no second OOM kill"
+    assert oom_events(api, container) == 1, "the end of the container is no second OOM kill"
     api.ok("POST", f"/containers/{container}/start")
     assert not api.inspect(container)["State"]["OOMKilled"]
     api.ok("DELETE", f"/containers/{container}", force=1)
+
+
+def check_a_fatal_oom_kill_after_another_is_reported(api: Api) -> None:
+    grow = "dd if=/dev/zero of=/dev/null bs=64M count=1"
+    script = f"{grow}; until [ -e /go ]; do sleep 0.1; done; exec {grow}"
+    container = api.run("", "sh", "-c", script, host={"Memory": 16 * MIB, "MemorySwap": 16 * MIB})
+    eventually(lambda: oom_events(api, container))
+    api.exec(container, "touch", "/go")
+    assert api.ok("POST", f"/containers/{container}/wait")["StatusCode"] == 137
+    assert oom_events(api, container) == 2

@@ -124,7 +124,7 @@ class Process(Protocol):
         ...
 
     async def next_oom(self) -> bool:
-        """Wait until the OOM killer kills a process of this container. False once the main process has ended."""
+        """Wait until the OOM killer kills a process of this container. False after the main process has ended."""
         ...
 
     async def attach(self) -> Stream:

@@ -16,3 +16,7 @@ def test_stats_and_updates_cover_child_cgroups(newest: Api) -> None:
 
 def test_an_oom_kill_is_reported_while_the_container_runs(newest: Api) -> None:
     container_cgroups.check_oom_kill_is_reported_at_once(newest)
+
+
+def test_each_oom_kill_has_an_event(newest: Api) -> None:
+    container_cgroups.check_a_fatal_oom_kill_after_another_is_reported(newest)

@@ -197,9 +197,8 @@ class Monitor:
     def _report_oom(self) -> None:
         daemons = [connection for connection in self._peers if connection.role == frames.CONTROL]
         self._oom_unreported = not daemons
-        if self._exit is None:  # afterwards the exit reports it
-            for connection in daemons:
-                self._peers.send(connection, frames.OOM)
+        for connection in daemons:
+            self._peers.send(connection, frames.OOM)
 
     def _ready(self, log: dict[str, Any] | None = None) -> bytes:
         return json.dumps({"pid": self._pid, "log": log}).encode()
@@ -299,6 +298,8 @@ class Monitor:
     # --- the end -------------------------------------------------------------------------------------------------
 
     def _ended(self, status: int) -> None:
+        if self._oom is not None:
+            self._oom.check()
         self._exit = {
             "code": exitfile.exit_code(status),
             "at_ns": time.time_ns(),

@@ -54,7 +54,7 @@ class Oom:
                 os.pread(counter, 4096, 0)  # acknowledges the notification
             except OSError:  # the cgroup is gone
                 reactor.drop(counter)
-            self._look()
+            self.check()
 
         reactor.add(counter, select.EPOLLPRI, changed)
 
@@ -78,10 +78,11 @@ class Oom:
             return False
         if time.monotonic() > self._poll_until:
             self._poll_until = 0.0
-        self._look()
+        self.check()
         return True
 
-    def _look(self) -> None:
+    def check(self) -> None:
+        """Report the kills since the last check."""
         if (count := self._count()) > self._seen:
             self._seen = count
             self._killed()

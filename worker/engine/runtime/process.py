@@ -65,8 +65,8 @@ class MonitoredProcess(asyncio.Protocol):
         self._exit: asyncio.Future[Exit] = loop.create_future()
         self._left: asyncio.Future[None] = loop.create_future()
         self._started: deque[asyncio.Future[str]] = deque()
-        self._oom = asyncio.Event()
-        """Also set at the end, to wake `next_oom`."""
+        self._oom_pending = False
+        self._oom_or_exit = asyncio.Event()
         self._pidfd = -1
         self._first: MonitorStream | None = None
 
@@ -87,7 +87,8 @@ class MonitoredProcess(asyncio.Protocol):
             elif kind == frames.STARTED and self._started:
                 _resolve(self._started.popleft(), payload.decode(errors="replace"))
             elif kind == frames.OOM:
-                self._oom.set()
+                self._oom_pending = True
+                self._oom_or_exit.set()
             elif kind == frames.EXIT:
                 self._ended(parse_exit(payload))
 
@@ -118,7 +119,7 @@ class MonitoredProcess(asyncio.Protocol):
             os.close(self._pidfd)
             self._pidfd = -1
         _resolve(self._exit, exit)
-        self._oom.set()
+        self._oom_or_exit.set()
 
     # --- for the runtime -----------------------------------------------------------------------------------------
 
@@ -193,9 +194,10 @@ class MonitoredProcess(asyncio.Protocol):
 
     async def next_oom(self) -> bool:
         if not self.ended:
-            await self._oom.wait()
-            self._oom.clear()
-        return not self.ended
+            await self._oom_or_exit.wait()
+        self._oom_or_exit.clear()
+        pending, self._oom_pending = self._oom_pending, False
+        return pending
 
     async def attach(self) -> MonitorStream:
         if self._first is not None:
