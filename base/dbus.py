@@ -77,8 +77,11 @@ async def connect(path: str = SYSTEM_BUS, *, direct: bool = False) -> AsyncItera
     try:
         # BEGIN must not arrive together with the first message: systemd would not read that message.
         writer.write(f"\0AUTH EXTERNAL {str(os.geteuid()).encode().hex()}\r\nBEGIN\r\n".encode())
-        if not (await reader.readline()).startswith(b"OK "):
-            raise ConnectionRefusedError(f"D-Bus authentication at {path} failed")
+        response = await reader.readline()
+        if not response:
+            raise ConnectionResetError("the D-Bus connection was closed")
+        if not response.startswith(b"OK "):
+            raise PermissionError(f"D-Bus authentication at {path} failed")
         connection = Connection(reader, writer)
         if not direct:
             await connection.call(BUS, "Hello")

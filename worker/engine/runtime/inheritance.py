@@ -14,6 +14,7 @@ import resource
 import signal
 
 from base import cpus
+from base.libc import libc
 
 _UNLIMITED = resource.RLIM_INFINITY
 _MIB = 1024 * 1024
@@ -40,7 +41,6 @@ def reset() -> None:
     if (wanted := cpus.for_containers()) != os.sched_getaffinity(0):
         with contextlib.suppress(OSError):
             os.sched_setaffinity(0, wanted)
-    libc = ctypes.CDLL(None)
     if call := _IOPRIO_SET.get(os.uname().machine):
         libc.syscall(call, _IOPRIO_WHO_PROCESS, 0, 0)
     libc.prctl(_PR_SET_TIMERSLACK, ctypes.c_ulong(_TIMER_SLACK_NS), 0, 0, 0)
