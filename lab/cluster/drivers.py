@@ -138,7 +138,7 @@ class ComposeCluster:
 
 
 class VagrantCluster:
-    """The machines of compose-test/Vagrantfile, up and provisioned."""
+    """The machines of compose-test/Vagrantfile, up and provisioned, in the default size."""
 
     managers, workers = MANAGERS, WORKERS
 
@@ -149,10 +149,13 @@ class VagrantCluster:
 
     def address(self, host: str) -> str:
         """See Cluster; the addresses are those of the Vagrantfile."""
-        return f"192.168.56.{11 + hosts(self).index(host)}"
+        return f"192.168.56.{(10 if host in self.managers else 20) + int(host[1:])}"
 
     def kill(self, host: str) -> None:
-        """See Cluster. systemd does not restart shoald on these machines (compose-test/provision)."""
+        """See Cluster. Neither systemd nor a client may start shoald again."""
+        drop_in = "/run/systemd/system/shoald.service.d/scenarios.conf"
+        keep_down = f"printf '[Service]\\nRestart=no\\n' | install -D -m 644 /dev/stdin {drop_in}"
+        _checked(self.run(host, "sh", "-ec", f"{keep_down}; systemctl daemon-reload; systemctl stop shoald.socket"))
         _checked(self.run(host, "systemctl", "kill", "--kill-who=main", "--signal=KILL", "shoald"))
         _checked(self.run(host, "sh", "-c", "while systemctl is-active -q shoald; do sleep 0.1; done"))
 
