@@ -22,17 +22,19 @@ class Command(msgspec.Struct, frozen=True):
 
 
 COMMANDS = {
-    "debug": Command("ask the daemon: network-check, network-rekey, rebalance", "debug:main"),
-    "plan": Command("what `docker stack deploy` would change", "plan:main"),
-    "status": Command("rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),
+    "debug": Command("repair overlay networks, rotate their keys, or preview rebalancing", "debug:main"),
+    "plan": Command("preview what `docker stack deploy` would change", "plan:main"),
+    "status": Command("show rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),
     "promote": Command("update all tasks of a service to the spec of its canary", "status:promote"),
-    "ca": Command("the swarm's root certificate: status, rotate", "rootca:main"),
-    "backup": Command("write this manager's swarm to a sealed file", "backup:run_backup"),
-    "restore": Command("bring a swarm back from such a file", "backup:run_restore"),
-    "import-docker": Command("take over what a dockerd of this host has", "dockerimport.command:main"),
-    "doctor": Command("check this host and its swarm, and say what is wrong", "doctor.command:main"),
+    "ca": Command("show or rotate the swarm's root CA", "rootca:main"),
+    "backup": Command("back up the swarm's state to an encrypted file", "backup:run_backup"),
+    "restore": Command("restore a swarm from a backup", "backup:run_restore"),
+    "import-docker": Command(
+        "import images, volumes, networks and containers from dockerd", "dockerimport.command:main"
+    ),
+    "doctor": Command("check this host and its swarm for problems", "doctor.command:main"),
     "recover": Command("list rebuilt records and unknown containers; remove the latter", "recover:main"),
-    "open": Command("show what this engine and its swarm do, in a browser", "open:main"),
-    "install": Command("make shoald a service of systemd", "install:install"),
-    "uninstall": Command("stop it and remove the service; data stays", "install:uninstall"),
+    "open": Command("serve the web UI", "open:main"),
+    "install": Command("install and start the systemd service", "install:install"),
+    "uninstall": Command("stop and remove the systemd service, and keep all data", "install:uninstall"),
 }

@@ -82,7 +82,7 @@ def run_backup(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises ShoalError."""
     parser = _parser("backup", "Copy a manager's state into an encrypted file.")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="the manager's API (a unix socket)")
-    parser.add_argument("--offline", action="store_true", help="shoald does not run: take what is on disk")
+    parser.add_argument("--offline", action="store_true", help="back up the files of a daemon that is not running")
     given = parser.parse_args(list(words))
     secret, unlock_key = _secret(given.key_file), _unlock_key(given.unlock_key_file)
     if not given.offline:
@@ -94,8 +94,8 @@ def run_backup(words: Sequence[str]) -> str:
 
 def run_restore(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises ShoalError."""
-    parser = _parser("restore", "Begin anew from a manager's backup.")
-    parser.add_argument("--advertise-addr", default="", help="address:port, where it is not the old one")
+    parser = _parser("restore", "Restore a swarm from a backup, with this host as its only manager.")
+    parser.add_argument("--advertise-addr", default="", help="address:port of this manager, if it has changed")
     parser.add_argument("--force", action="store_true", help="restore even if the old swarm still has a leader")
     given = parser.parse_args(list(words))
     unlock_key = _unlock_key(given.unlock_key_file)
@@ -113,7 +113,7 @@ def _parser(name: str, what: str) -> argparse.ArgumentParser:
     parser.add_argument("file", type=Path, help="the backup")
     parser.add_argument("--key-file", type=Path, required=True, help="file whose content is the passphrase or key")
     parser.add_argument("--unlock-key-file", type=Path, help="file with the unlock key of a swarm with autolock")
-    parser.add_argument("--data-root", type=Path, default=Config().data_root, help="as shoald's")
+    parser.add_argument("--data-root", type=Path, default=Config().data_root, help="the daemon's data root")
     return parser
 
 

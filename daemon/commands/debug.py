@@ -19,7 +19,10 @@ from daemon.hosts import DEFAULT_HOST, split_host
 
 def main(words: Sequence[str]) -> str:
     """The response as indented JSON. Raises as `ask`."""
-    parser = argparse.ArgumentParser(prog="shoald debug", description="Ask the daemon that runs on this host.")
+    parser = argparse.ArgumentParser(
+        prog="shoald debug",
+        description="Repair this node's overlay networks, rotate its encryption key, or preview rebalancing.",
+    )
     parser.add_argument("question", choices=["network-check", "network-rekey", "rebalance"])
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse_args(list(words))

@@ -32,10 +32,10 @@ def install(words: Sequence[str]) -> str:
     """Returns the text for the user. A second run brings the units up to date, and restarts the daemon; containers run
     on."""
     parser = argparse.ArgumentParser(
-        prog="shoald install", description="Make shoald a service that starts with the host."
+        prog="shoald install", description="Install, enable and start the systemd service."
     )
     parser.add_argument(
-        "--docker-socket", action="store_true", help=f"answer on {DOCKER_SOCKET}, too, where clients look for dockerd"
+        "--docker-socket", action="store_true", help=f"also listen on {DOCKER_SOCKET}, the default of clients"
     )
     given = parser.parse_args(list(words))
     _need_systemd()
@@ -68,7 +68,7 @@ def install(words: Sequence[str]) -> str:
 def uninstall(words: Sequence[str]) -> str:
     """Returns the text for the user."""
     parser = argparse.ArgumentParser(
-        prog="shoald uninstall", description="Stop shoald, and let it no longer start with the host. All data stays."
+        prog="shoald uninstall", description="Stop and remove the systemd service. All data is kept."
     )
     parser.add_argument(
         "--purge", action="store_true", help="also remove all containers, images, volumes and networks of this host"

@@ -31,14 +31,12 @@ def main(words: Sequence[str]) -> str:
     """Returns after Ctrl-C, or with the link of `--key`. Raises InvalidArgument, Unavailable (no daemon answers),
     Conflict (the port is taken)."""
     parser = argparse.ArgumentParser(
-        prog="shoald open", description="Show what an engine and its swarm do, in a browser, until Ctrl-C."
+        prog="shoald open", description="Serve the web UI on loopback until Ctrl-C, and print a login link."
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     parser.add_argument("--port", type=int, default=0, help="port on loopback (default: a free one)")
-    parser.add_argument("--read-only", action="store_true", help="let the page change nothing")
-    parser.add_argument(
-        "--key", action="store_true", help="print a link to the page that the daemon itself serves (--ui)"
-    )
+    parser.add_argument("--read-only", action="store_true", help="make the web UI read-only")
+    parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
     given = parser.parse_args(list(words))
     kind, path, _ = split_host(given.host)
     if kind != "unix":

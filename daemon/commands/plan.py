@@ -36,9 +36,7 @@ _IMMUTABLE = "only updates to Labels are allowed"
 def main(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises the docker CLI's complaints about the file, NotFound without a docker
     CLI, and InvalidArgument after printing a plan with a refusal."""
-    parser = argparse.ArgumentParser(
-        prog="shoald plan", description="What `docker stack deploy` would change. Nothing is changed."
-    )
+    parser = argparse.ArgumentParser(prog="shoald plan", description="Preview what `docker stack deploy` would change.")
     parser.add_argument("-c", "--compose-file", action="append", required=True, help="as for docker stack deploy")
     parser.add_argument("--prune", action="store_true", help="as for docker stack deploy")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")

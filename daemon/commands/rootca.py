@@ -14,7 +14,9 @@ from daemon.hosts import DEFAULT_HOST
 
 def main(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises InvalidArgument in the daemon's words, Unavailable without a response."""
-    parser = argparse.ArgumentParser(prog="shoald ca", description="The swarm's root certificate, on a manager.")
+    parser = argparse.ArgumentParser(
+        prog="shoald ca", description="Show or rotate the swarm's root CA. Run it on a manager."
+    )
     parser.add_argument("command", choices=["rotate", "status"])
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse_args(list(words))

@@ -151,7 +151,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
     parser.add_argument("-v", "--version", action="version", version=version.banner())
     parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
-    parser.add_argument("--validate", action="store_const", const=True, help="check the configuration, and end")
+    parser.add_argument("--validate", action="store_const", const=True, help="validate the configuration and exit")
     for option in ALL:
         _add(parser, option)
     return parser

@@ -68,14 +68,14 @@ def data_root(source: str) -> Path:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="shoald import-docker",
-        description="Take over what a dockerd of this host has. It is copied: the source stays as it is.",
+        description="Copy images, volumes, networks and containers from this host's dockerd, which is not changed.",
     )
     parser.add_argument(
         "--from", dest="source", default=DATA_ROOT, help=f"data root of a dockerd ({DATA_ROOT}), or its unix:// socket"
     )
     parser.add_argument("--containerd", type=Path, help="root of its containerd, if that is not beside the data root")
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the shoald that takes it")
+    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     for kind in KINDS:
-        parser.add_argument(f"--{kind}s", action="store_true", help=f"{kind}s, and only what else is chosen")
-    parser.add_argument("--dry-run", action="store_true", help="tell what would be done")
+        parser.add_argument(f"--{kind}s", action="store_true", help=f"import {kind}s; without such flags, everything")
+    parser.add_argument("--dry-run", action="store_true", help="only show what would be imported")
     return parser

@@ -37,12 +37,12 @@ def main(words: Sequence[str]) -> str:
     """
     parser = argparse.ArgumentParser(
         prog="shoald doctor",
-        description="Say what is wrong with this host and its swarm. Runs a test container, and removes it.",
+        description="Check this host and its swarm for problems. Runs a test container, and removes it.",
     )
     parser.add_argument("-H", "--host", default="", help="unix socket of the daemon (default: as configured)")
-    parser.add_argument("--config-file", default="", help=f"the daemon's (default {DEFAULT_CONFIG_FILE})")
-    parser.add_argument("--data-root", default="", help="the daemon's, if it was given as a flag")
-    parser.add_argument("--json", action="store_true", help="answer in JSON")
+    parser.add_argument("--config-file", default="", help=f"the daemon's settings (default {DEFAULT_CONFIG_FILE})")
+    parser.add_argument("--data-root", default="", help="the daemon's data root, if it was set by a flag")
+    parser.add_argument("--json", action="store_true", help="print JSON")
     given = parser.parse_args(list(words))
     if os.geteuid():
         raise InvalidArgument("needs to be run as root, to see ports, firewalls and certificates")

@@ -1,0 +1,45 @@
+site_name: Shoal
+theme: readthedocs
+validation:
+  anchors: warn
+not_in_nav: adr/*
+nav:
+  - index.md
+  - get-started.md
+  - Guides:
+      - production.md
+      - installing.md
+      - switching.md
+      - availability.md
+      - draining.md
+      - service-options.md
+      - schedule.md
+      - follow.md
+      - rebalance.md
+      - observing.md
+      - managers.md
+      - plugins.md
+      - lxc.md
+      - troubleshooting.md
+      - recovery.md
+  - Reference:
+      - commands.md
+      - settings.md
+      - labels.md
+      - endpoints.md
+      - hosts.md
+      - unsupported.md
+      - limits.md
+      - SECURITY.md
+      - PERFORMANCE.md
+  - Contributing:
+      - ARCHITECTURE.md
+      - extending.md
+      - TESTING.md
+      - lab.md
+      - design/network.md
+      - design/failover.md
+      - design/ipv6.md
+      - design/raft.md
+      - releasing.md
+      - DEPENDENCIES.md

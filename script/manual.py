@@ -1,0 +1,154 @@
+"""Generates the parts of the manual that come from the command-line parsers.
+
+    script/manual.py reference     docs/commands.md
+    script/manual.py man           the man page shoald(8)
+    script/manual.py bash          completion for bash
+
+Run it with the Python of .venv. The text goes to standard output.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import NamedTuple, NoReturn
+from unittest import mock
+
+from daemon.commands import COMMANDS
+from daemon.config import settings
+from daemon.config.options import OPTIONS
+
+
+class Argument(NamedTuple):
+    names: tuple[str, ...]
+    """The flags, or the name of a positional argument."""
+    value: str
+    help: str
+    choices: tuple[str, ...] = ()
+
+    @property
+    def usage(self) -> str:
+        return " ".join(filter(None, (", ".join(self.names), self.value)))
+
+
+class Program(NamedTuple):
+    name: str
+    description: str
+    usage: str
+    arguments: list[Argument]
+
+
+class _HelpRequested(Exception):
+    def __init__(self, parser: argparse.ArgumentParser) -> None:
+        self.parser = parser
+
+
+def _parser_of(run: Callable[[], object]) -> argparse.ArgumentParser:
+    """Each command builds its parser inside its entry point. `run` calls that with --help."""
+
+    def capture(parser: argparse.ArgumentParser, file: object = None) -> NoReturn:
+        raise _HelpRequested(parser)
+
+    with mock.patch.object(argparse.ArgumentParser, "print_help", capture):
+        try:
+            run()
+        except _HelpRequested as requested:
+            return requested.parser
+    raise AssertionError("the command has no --help")
+
+
+def _arguments(parser: argparse.ArgumentParser) -> Iterator[Argument]:
+    for action in parser._actions:
+        if action.dest == "help" or action.help == argparse.SUPPRESS:
+            continue
+        choices = tuple(map(str, action.choices or ()))
+        if not action.option_strings:
+            yield Argument((" | ".join(choices) or action.dest.upper(),), "", action.help or "", choices)
+            continue
+        value = "" if action.nargs in (0, "?") else str(action.metavar or action.dest.upper())
+        yield Argument(tuple(action.option_strings), value, action.help or "", choices)
+
+
+def _program(name: str, parser: argparse.ArgumentParser) -> Program:
+    arguments = list(_arguments(parser))
+    words = [name, "[OPTIONS]"]
+    for action in parser._actions:
+        if action.option_strings and action.required:
+            words.append(f"{action.option_strings[-1]} {action.metavar or action.dest.upper()}")
+        elif not action.option_strings:
+            word = "|".join(action.choices or ()) or action.dest.upper()
+            words.append(f"[{word}]" if action.nargs == "?" else word)
+    return Program(name, parser.description or "", " ".join(words), arguments)
+
+
+def daemon() -> Program:
+    return _program("shoald", settings._parser())
+
+
+def commands() -> list[Program]:
+    return [
+        _program(f"shoald {name}", _parser_of(partial(command.run, ["--help"])))
+        for name, command in sorted(COMMANDS.items())
+    ]
+
+
+def reference() -> Iterator[str]:
+    def cell(text: str) -> str:
+        return text.replace("|", "\\|")
+
+    yield "# Commands and flags\n"
+    yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/commands.md -->\n"
+    yield "`shoald` without a command runs the daemon. For everything else, use the docker CLI.\n"
+    for program in commands():
+        yield f"## {program.name}\n\n{program.description}\n\n```\n{program.usage}\n```\n"
+        yield "| argument | description |\n|---|---|"
+        yield from (f"| `{cell(each.usage)}` | {cell(each.help)} |" for each in program.arguments)
+        yield ""
+    keys = {option.flags: f"`{option.key}`" for option in OPTIONS}
+    yield "## The daemon\n\n[Settings](settings.md) explains `daemon.json`. Boolean flags also accept `=false`.\n"
+    yield "| flag | key in daemon.json | description |\n|---|---|---|"
+    for each in daemon().arguments:
+        yield f"| `{', '.join(each.names)}` | {keys.get(each.names, '')} | {cell(each.help)} |"
+
+
+def man() -> Iterator[str]:
+    def roff(text: str) -> str:
+        return "\\&" + text.replace("\\", "\\e").replace("-", "\\-")
+
+    def options(program: Program) -> Iterator[str]:
+        for each in program.arguments:
+            yield f".TP\n\\fB{roff(each.usage)}\\fR\n{roff(each.help)}"
+
+    yield '.TH SHOALD 8 "" Shoal\n.SH NAME\nshoald \\- container engine and swarm orchestrator'
+    yield ".SH SYNOPSIS\n.B shoald\n[OPTIONS]\n.br\n.B shoald\nCOMMAND [OPTIONS]"
+    yield ".SH DESCRIPTION\nWithout a command, shoald runs the daemon, which serves the Docker Engine API.\n.SH OPTIONS"
+    yield from options(daemon())
+    yield ".SH COMMANDS"
+    for program in commands():
+        yield f".SS {roff(program.usage)}\n{roff(program.description)}"
+        yield from options(program)
+    yield ".SH FILES\n.TP\n/etc/shoal/daemon.json\nSettings.\n.TP\n/var/lib/shoal\nImages, containers, volumes, swarm."
+    yield ".TP\n/usr/share/doc/shoal/manual\nThe manual.\n.SH SEE ALSO\n.BR docker (1)"
+
+
+def bash() -> Iterator[str]:
+    def words(program: Program) -> str:
+        flags = [name for each in program.arguments for name in each.names if name.startswith("--")]
+        return " ".join([*(choice for each in program.arguments for choice in each.choices), *flags, "--help"])
+
+    yield "_shoald() {\n    local words\n    case $COMP_CWORD:${COMP_WORDS[1]} in"
+    yield f"        1:*) words='{' '.join(sorted(COMMANDS))} {words(daemon())}' ;;"
+    for program in commands():
+        yield f"        *:{program.name.split()[1]}) words='{words(program)}' ;;"
+    yield f"        *) words='{words(daemon())}' ;;"
+    yield '    esac\n    mapfile -t COMPREPLY < <(compgen -W "$words" -- "${COMP_WORDS[COMP_CWORD]}")\n}'
+    yield "complete -o default -F _shoald shoald"
+
+
+if __name__ == "__main__":
+    outputs = {"reference": reference, "man": man, "bash": bash}
+    if len(sys.argv) != 2 or sys.argv[1] not in outputs:
+        sys.exit(__doc__)
+    print("\n".join(outputs[sys.argv[1]]()))
