@@ -117,8 +117,9 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
         started = [*loads(stack, lab, "w1", near, "db"), *loads(stack, lab, "m1", far, "db", "tasks.db", port=8080)]
         lab.kill("w1")
         until(node_is(lab, "w1", "Down"), timeout_s=30, what="w1 to be down")
-        late, _ = start_client(lab, "w2", "late")
+        late, late_pid = start_client(lab, "w2", "late")
         until(lambda: get(lab, "w2", late, "http://db/"), timeout_s=30, what="a new task to reach the node")
+        started += loads(stack, lab, "w2", late_pid, "db")
         lab.start("w1")
         until(node_is(lab, "w1", "Ready"), timeout_s=30, what="w1 to be ready")
         wait_running(lab, "db", 1)
@@ -128,7 +129,6 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
     assert containers(lab, "db", ("w1",)) == before
     listing = 'for ns in /run/shoal/overlay/*; do nsenter --net="$ns" ip -d link show vxlan0; done'
     assert lab.run("w1", "sh", "-c", listing).stdout.count(" nolearning ") == 2
-    until(lambda: get(lab, "w2", late, "http://db/"), timeout_s=30, what="db")
 
 
 def helpers(lab: Lab, host: str) -> list[str]:

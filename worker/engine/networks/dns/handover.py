@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import struct
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +17,8 @@ from worker.engine.networks.dns import protocol
 log = logging.getLogger(__name__)
 
 RESPONSE_S = 5.0
+HANDOVER_S = 30.0
+"""For all sockets of one process, which is not trusted."""
 _CREDENTIALS = struct.Struct("3i")
 
 
@@ -44,7 +47,8 @@ class Handover:
                 self._connections[path] = connection
 
     def _receive(self, connection: socket.socket) -> None:
-        while True:
+        deadline = time.monotonic() + HANDOVER_S
+        while time.monotonic() < deadline:
             packet, sockets = protocol.receive_nowait(connection)
             kinds = [(each.family, each.type) for each in sockets]
             name = packet.decode(errors="replace")
@@ -56,6 +60,7 @@ class Handover:
                 return
             if not packet:
                 raise ConnectionResetError
+        raise TimeoutError
 
     def finish(self) -> None:
         """Tell the old processes to exit."""

@@ -329,9 +329,11 @@ class Overlays:
                 found = vxlan.Difference(wanted, frozenset())  # a new namespace has no entries yet
                 if not made:
                     found = await self._run(vxlan.differences, self.path(network_id), wanted)
-                if found:
-                    await self._run(vxlan.change, self.path(network_id), found.missing, found.surplus)
-                self._peers[network_id] = wanted
+                if found.missing:
+                    await self._run(vxlan.change, self.path(network_id), found.missing, frozenset())
+                # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
+                # managers' next change.
+                self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
 
     async def settle(self, sandbox: SandboxRecord) -> None:
         """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
