@@ -107,7 +107,7 @@ def test_ports_names_and_devices(api: Api) -> None:
     ports = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}, "NetworkMode": "own"}
     api.run("web", "httpd", "-f", "-h", "/etc", host=ports, ExposedPorts={"80/tcp": {}})
     # The name server starts with the first container. Emulated, its start takes longer than a resolver waits.
-    asks = "for _ in 1 2 3; do wget -qO- http://web/passwd && break; done"
+    asks = "for _ in $(seq 10); do wget -qO- http://web/passwd && break; done"
     assert "root:" in api.output("sh", "-c", asks, host={"NetworkMode": "own"})
     code, words = api.exec(api.run("denied", "sleep", "1000"), "sh", "-c", "mknod /tmp/a b 7 0 && cat /tmp/a")
     assert code != 0, "a device that was not given can't be opened"
