@@ -89,7 +89,7 @@ def test_the_newest_python_of_conda_forge() -> None:
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("wheel")
-    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", directory, f"git+{ROOT.as_uri()}@{head()}")
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", directory, f"git+file://localhost{ROOT}@{head()}")
     return next(directory.glob("shoal-*.whl"))
 
 
@@ -112,7 +112,7 @@ def head() -> str:
 def test_an_installation(build: str, tool: str, source: str, wheel: Path, tmp_path: Path) -> None:
     """Of the last commit, with the newest libraries that pyproject.toml allows."""
     python = Path("/usr/bin/python3") if build == "debian" else conda(f"python={build}") / "python"
-    package = wheel if source == "wheel" else f"git+{ROOT.as_uri()}@{head()}"
+    package = wheel if source == "wheel" else f"git+file://localhost{ROOT}@{head()}"
     home, programs = tmp_path / "home", tmp_path / "bin"
     if tool == "pip":
         run(python, "-m", "venv", tmp_path)
