@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
 
 import msgspec
 
@@ -24,7 +24,9 @@ class Item(Protocol):
 class Encoded:
     """Items as they were last written, by id and version."""
 
-    def __init__(self) -> None:
+    def __init__(self, adapt: Callable[[Any, Version | None], Item] = lambda item, _: item) -> None:
+        """`adapt`: what a version changes besides leaving out fields."""
+        self._adapt = adapt
         self._known: dict[tuple[str, Version | None], tuple[Item, msgspec.Raw]] = {}
 
     def each(self, items: Sequence[Item], version: Version | None) -> list[msgspec.Raw]:
@@ -36,7 +38,7 @@ class Encoded:
             key = item.id, version
             known = self._known.get(key)
             if known is None or known[0] is not item:
-                known = self._known[key] = item, _written(item, version)
+                known = self._known[key] = item, _written(self._adapt(item, version), version)
             found.append(known[1])
         return found
 

@@ -50,6 +50,7 @@ from api.types.container import (
     WaitResponse,
     WarningsResponse,
 )
+from api.types.since import Version
 from api.types.stream import AttachOptions, LogOptions
 from api.wire.hijack import UPGRADE_HEADER
 from api.wire.stats import of_version
@@ -165,7 +166,7 @@ class ContainerBackend(Protocol):
 
 def routes(backend: ContainerBackend) -> list[Route]:
     """All endpoints of section 3.1. `name` in a path is a container's id, name, or unique id prefix."""
-    listed = Encoded()
+    listed = Encoded(_with_requested_aliases)
 
     async def list_containers(request: web.Request) -> web.StreamResponse:
         summaries = await backend.list(
@@ -380,6 +381,15 @@ def routes(backend: ContainerBackend) -> list[Route]:
         Route("GET", f"{one}/archive", archive_get),
         Route("PUT", f"{one}/archive", archive_put),
     ]
+
+
+def _with_requested_aliases(summary: ContainerSummary, version: Version | None) -> ContainerSummary:
+    """From API 1.45 on, `Aliases` has neither the short ID nor the host name, as in an inspection."""
+    if version is None or version < (1, 45):
+        return summary
+    replace, settings = msgspec.structs.replace, summary.network_settings
+    networks = {name: replace(each, aliases=each.requested_aliases) for name, each in settings.networks.items()}
+    return replace(summary, network_settings=replace(settings, networks=networks))
 
 
 def _header(found: PathStat) -> str:
