@@ -33,14 +33,18 @@ def _shoald() -> Iterator[Api]:
 
 @pytest.fixture
 def v1_44(api: Api) -> Api:
-    """As `api`, at API version 1.44."""
+    """As `api`, at API version 1.44. New tests use the mark `api_version`."""
     return api.at("1.44")
 
 
 @pytest.fixture
-def api(_shoald: Api) -> Iterator[Api]:
-    """The API of a daemon without containers, volumes or networks; what the test leaves is removed."""
-    yield _shoald
+def api(_shoald: Api, request: pytest.FixtureRequest) -> Iterator[Api]:
+    """The API of a daemon without containers, volumes or networks; what the test leaves is removed.
+
+    It speaks the version of the nearest `api_version` mark (on a module, a test or a `pytest.param`), or else 1.24.
+    """
+    mark = request.node.get_closest_marker("api_version")
+    yield _shoald.at(mark.args[0]) if mark else _shoald
     _shoald.clear()
 
 
@@ -58,7 +62,7 @@ def _apart() -> Iterator[Api]:
 
 @pytest.fixture
 def images(_apart: Api) -> Iterator[Api]:
-    """As `now`, by another daemon: it has busybox and no other test's images. What the test leaves is removed."""
+    """API 1.44 of another daemon: it has busybox and no other test's images. What the test leaves is removed."""
 
     def listed() -> dict[str, list[str]]:
         """Names by id, the newest first: what was built before what it was built on."""

@@ -24,7 +24,7 @@ from api.types.volume import VolumeCreate
 from lab import cgroups
 from tests.integration.shoald import Api
 
-pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.api_version("1.44"), pytest.mark.root, pytest.mark.timeout(300)]
 SEED = 20261218
 ODD = (
     "../../../../odd-escape",
@@ -115,50 +115,50 @@ def post(api: Api, path: str, body: Any, **query: str) -> Any:
 
 
 @pytest.mark.thorough
-def test_containers(v1_44: Api) -> None:
+def test_containers(api: Api) -> None:
     base = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {}}
     for way, odd in cases(CreateBody, 300):
         if way in (("Image",), ("HostConfig", "Runtime")) or (way[-1] == "VolumeDriver" and odd == "0"):
             continue  # a volume driver that may be called so is given time to appear
-        answer = post(v1_44, "/containers/create", merged(base, placed(way, odd)))
+        answer = post(api, "/containers/create", merged(base, placed(way, odd)))
         if answer.status == 201:
-            post(v1_44, f"/containers/{answer.value['Id']}/start", {})
-            assert v1_44("GET", f"/containers/{answer.value['Id']}/json").status == 200
-            v1_44.ok("DELETE", f"/containers/{answer.value['Id']}", force=1, v=1)
-    assert v1_44("GET", "/containers/json", all=1).status == 200
+            post(api, f"/containers/{answer.value['Id']}/start", {})
+            assert api("GET", f"/containers/{answer.value['Id']}/json").status == 200
+            api.ok("DELETE", f"/containers/{answer.value['Id']}", force=1, v=1)
+    assert api("GET", "/containers/json", all=1).status == 200
     assert not list(Path("/").glob("odd-escape*"))
 
 
-def test_execs_and_updates(v1_44: Api) -> None:
-    container = v1_44.run()
+def test_execs_and_updates(api: Api) -> None:
+    container = api.run()
     for way, odd in cases(ExecBody, 60):
-        answer = post(v1_44, f"/containers/{container}/exec", merged({"Cmd": ["true"]}, placed(way, odd)))
+        answer = post(api, f"/containers/{container}/exec", merged({"Cmd": ["true"]}, placed(way, odd)))
         if answer.status == 201:
-            post(v1_44, f"/exec/{answer.value['Id']}/start", {"Detach": True})
-            assert v1_44("GET", f"/exec/{answer.value['Id']}/json").status == 200
+            post(api, f"/exec/{answer.value['Id']}/start", {"Detach": True})
+            assert api("GET", f"/exec/{answer.value['Id']}/json").status == 200
     for way, odd in cases(UpdateBody, 60):
-        post(v1_44, f"/containers/{container}/update", placed(way, odd))
+        post(api, f"/containers/{container}/update", placed(way, odd))
 
 
 @pytest.mark.thorough
-def test_networks_and_volumes(v1_44: Api) -> None:
-    container = v1_44.run()
+def test_networks_and_volumes(api: Api) -> None:
+    container = api.run()
     for way, odd in cases(NetworkCreate, 200):
-        answer = post(v1_44, "/networks/create", merged({"Name": "odd"}, placed(way, odd)))
+        answer = post(api, "/networks/create", merged({"Name": "odd"}, placed(way, odd)))
         if answer.status == 201:
-            assert v1_44("GET", f"/networks/{answer.value['Id']}").status == 200
-            assert v1_44("DELETE", f"/networks/{answer.value['Id']}").status == 204
-    network = v1_44.ok("POST", "/networks/create", {"Name": "plain"})["Id"]
+            assert api("GET", f"/networks/{answer.value['Id']}").status == 200
+            assert api("DELETE", f"/networks/{answer.value['Id']}").status == 204
+    network = api.ok("POST", "/networks/create", {"Name": "plain"})["Id"]
     for way, odd in cases(NetworkConnect, 100):
-        post(v1_44, f"/networks/{network}/connect", merged({"Container": container}, placed(way, odd)))
-        v1_44("POST", f"/networks/{network}/disconnect", {"Container": container, "Force": True})
+        post(api, f"/networks/{network}/connect", merged({"Container": container}, placed(way, odd)))
+        api("POST", f"/networks/{network}/disconnect", {"Container": container, "Force": True})
     for way, odd in cases(VolumeCreate, 100):
         if way == ("Driver",) and odd == "0":
             continue
-        answer = post(v1_44, "/volumes/create", merged({"Name": "odd"}, placed(way, odd)))
+        answer = post(api, "/volumes/create", merged({"Name": "odd"}, placed(way, odd)))
         if answer.status == 201:
             name = urllib.parse.quote(answer.value["Name"], safe="")
-            assert v1_44("DELETE", f"/volumes/{name}").status == 204
+            assert api("DELETE", f"/volumes/{name}").status == 204
 
 
 PATHS = (
@@ -220,8 +220,8 @@ FILTERS = {
 PRUNED = ("containers", "images", "networks", "volumes", "build")
 
 
-def test_names_queries_and_filters(v1_44: Api) -> None:
-    v1_44.run("one", "sh", "-c", "trap exit TERM; while :; do sleep 0.1; done")  # a time of -1 waits for ever
+def test_names_queries_and_filters(api: Api) -> None:
+    api.run("one", "sh", "-c", "trap exit TERM; while :; do sleep 0.1; done")  # a time of -1 waits for ever
     quoted = [urllib.parse.quote(odd, errors="surrogatepass", safe="") for odd in ODD]
     requests = [template.replace("{}", odd) for template in PATHS for odd in quoted]
     requests += [template + odd for template in QUERIES for odd in quoted]
@@ -234,5 +234,5 @@ def test_names_queries_and_filters(v1_44: Api) -> None:
             requests += [f"POST /{kind}/prune?filters={urllib.parse.quote(text)}" for text in wanted]
     for text in requests:
         method, _, path = text.partition(" ")
-        answer = v1_44(method, path)
+        answer = api(method, path)
         assert answer.status < 500 or answer.status == 501, (text[:300], answer.body[:300])

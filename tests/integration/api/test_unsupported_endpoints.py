@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 
 @pytest.mark.parametrize(
@@ -16,6 +16,6 @@ pytestmark = pytest.mark.root
         ("DELETE", "/containers/one/checkpoints/two", "checkpoints"),
     ],
 )
-def test_it_is_refused_by_name(v1_44: Api, method: str, path: str, words: str) -> None:
-    answer = v1_44(method, path)
+def test_it_is_refused_by_name(api: Api, method: str, path: str, words: str) -> None:
+    answer = api(method, path)
     assert (answer.status, words in answer.message) == (501, True), answer.message

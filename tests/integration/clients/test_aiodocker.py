@@ -15,13 +15,13 @@ import pytest_asyncio
 
 from tests.integration.shoald import NEWEST, Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 ENDLESS = {"Image": "busybox", "Cmd": ["sh", "-c", "echo ready; exec sleep 1000"]}
 
 
 @pytest_asyncio.fixture
-async def client(v1_44: Api) -> AsyncIterator[aiodocker.Docker]:
-    async with aiodocker.Docker(url=f"unix://{v1_44.path}") as made:
+async def client(api: Api) -> AsyncIterator[aiodocker.Docker]:
+    async with aiodocker.Docker(url=f"unix://{api.path}") as made:
         yield made
 
 
@@ -119,18 +119,18 @@ async def test_services(client: aiodocker.Docker) -> None:
         template: dict[str, Any] = {"ContainerSpec": {"Image": "busybox", "Command": ["sleep", "1000"]}}
         made = await client.services.create(task_template=template, name="nap", mode={"Replicated": {"Replicas": 0}})
 
-        async def v1_44() -> tuple[int, str]:
+        async def now() -> tuple[int, str]:
             service = await client.services.inspect("nap")
             assert service["ID"] == made["ID"]
             return service["Version"]["Index"], service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
 
         with pytest.raises(aiodocker.DockerError, match="does not have a previous spec"):
-            await client.services.update("nap", version=(await v1_44())[0], rollback=True)
-        await client.services.update("nap", version=(await v1_44())[0], image="busybox:other")
-        before, image = await v1_44()
+            await client.services.update("nap", version=(await now())[0], rollback=True)
+        await client.services.update("nap", version=(await now())[0], image="busybox:other")
+        before, image = await now()
         assert image == "busybox:other"
         await client.services.update("nap", version=before, rollback=True)
-        assert (await v1_44())[1] == "busybox"
+        assert (await now())[1] == "busybox"
         with pytest.raises(aiodocker.DockerError, match="out of sequence"):
             await client.services.update("nap", version=before, rollback=True)
         assert [one["Spec"]["Name"] for one in await client.services.list()] == ["nap"]

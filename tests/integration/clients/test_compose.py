@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 PROJECT = """
 name: shop
@@ -42,14 +42,14 @@ configs: {words: {file: ./words}}
 
 
 @pytest.fixture
-def compose(v1_44: Api, tmp_path: Path) -> Cli:
-    v1_44.clear()
+def compose(api: Api, tmp_path: Path) -> Cli:
+    api.clear()
     for name, text in {"compose.yaml": PROJECT, "key": "very secret\n", "words": "a few words\n"}.items():
         (tmp_path / name).write_text(text)
-    return Cli(v1_44, tmp_path, "compose", "--project-directory", str(tmp_path))
+    return Cli(api, tmp_path, "compose", "--project-directory", str(tmp_path))
 
 
-def test_a_project_lives_and_goes(v1_44: Api, compose: Cli) -> None:
+def test_a_project_lives_and_goes(api: Api, compose: Cli) -> None:
     compose("up", "-d", "--quiet-pull")
     shown = [json.loads(line) for line in compose("ps", "--format", "json").splitlines()]
     assert {one["Service"]: (one["State"], one["Health"]) for one in shown} == {
@@ -58,23 +58,23 @@ def test_a_project_lives_and_goes(v1_44: Api, compose: Cli) -> None:
     }
     assert "very secret" in compose("logs", "--no-log-prefix", "client")
     assert compose("exec", "-T", "web", "cat", "/etc/words") == "a few words\n"
-    assert len(v1_44.inspect("shop-web-1")["NetworkSettings"]["Networks"]) == 2
+    assert len(api.inspect("shop-web-1")["NetworkSettings"]["Networks"]) == 2
     assert compose("run", "--rm", "-T", "client", "hostname", "-i").count(".") == 3
     assert "from a profile" in compose("--profile", "tools", "up", "once")
 
 
-def test_files_go_in_and_out_and_more_of_a_service(v1_44: Api, compose: Cli, tmp_path: Path) -> None:
+def test_files_go_in_and_out_and_more_of_a_service(api: Api, compose: Cli, tmp_path: Path) -> None:
     compose("up", "-d", "--scale", "client=2")
     assert "shop-client-2" in compose("ps", "client")
     compose("cp", str(tmp_path / "words"), "web:/data/in")
     compose("cp", "web:/data/in", str(tmp_path / "out"))
     assert (tmp_path / "out").read_text() == "a few words\n"
-    before = v1_44.inspect("shop-web-1")["Id"]
+    before = api.inspect("shop-web-1")["Id"]
     compose("up", "-d", "--force-recreate", "--no-deps", "web")
-    assert v1_44.inspect("shop-web-1")["Id"] != before
+    assert api.inspect("shop-web-1")["Id"] != before
     assert compose("exec", "-T", "web", "cat", "/data/in") == "a few words\n", "volumes stay"
     compose("restart", "web")
     compose("down", "-v", "--timeout", "0")
-    left = (v1_44.ok("GET", "/containers/json", all=1), v1_44.ok("GET", "/volumes")["Volumes"],
-            v1_44.ok("GET", "/networks", filters={"type": ["custom"]}))  # fmt: skip
+    left = (api.ok("GET", "/containers/json", all=1), api.ok("GET", "/volumes")["Volumes"],
+            api.ok("GET", "/networks", filters={"type": ["custom"]}))  # fmt: skip
     assert left == ([], [], [])

@@ -19,6 +19,7 @@ from tests.integration.dockerpy import ENDLESS, connected, eventually
 from tests.integration.shoald import NEWEST, Api
 
 pytestmark = [
+    pytest.mark.api_version("1.44"),
     pytest.mark.root,
     # docker-py leaves the sockets of streams to the garbage collector.
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning", "ignore:unclosed:ResourceWarning"),
@@ -26,8 +27,8 @@ pytestmark = [
 
 
 @pytest.fixture
-def client(v1_44: Api) -> Iterator[Any]:
-    yield from connected(v1_44)
+def client(api: Api) -> Iterator[Any]:
+    yield from connected(api)
 
 
 @pytest.fixture

@@ -12,12 +12,12 @@ from docker.types import DriverConfig, LogConfig, Mount, Ulimit
 from tests.integration.dockerpy import ENDLESS, connected, eventually
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 
 @pytest.fixture
-def client(v1_44: Api) -> Iterator[Any]:
-    yield from connected(v1_44)
+def client(api: Api) -> Iterator[Any]:
+    yield from connected(api)
 
 
 LOOK = """cat /bound/file /proc/sys/net/ipv4/ip_local_port_range /sys/fs/cgroup/memory/memory.limit_in_bytes

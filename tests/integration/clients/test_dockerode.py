@@ -10,7 +10,7 @@ import pytest
 from lab.paths import TOOLS
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 PROGRAM = Path(__file__).parents[1] / "dockerode/use.js"
 
 
@@ -26,8 +26,8 @@ def play(api: Api, scene: str) -> None:
 
 
 @pytest.mark.parametrize("scene", ["containers", "streams", "things"])
-def test_dockerode(v1_44: Api, scene: str) -> None:
-    play(v1_44, scene)
+def test_dockerode(api: Api, scene: str) -> None:
+    play(api, scene)
 
 
 def test_dockerode_and_images(images: Api) -> None:

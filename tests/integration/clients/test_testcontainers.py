@@ -24,6 +24,7 @@ from tests.integration.shoald import Api
 from worker.engine.syscalls import netns
 
 pytestmark = [
+    pytest.mark.api_version("1.44"),
     pytest.mark.root,
     # docker-py leaves the sockets of streams to the garbage collector.
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning", "ignore:unclosed:ResourceWarning"),
@@ -31,12 +32,12 @@ pytestmark = [
 
 
 @pytest.fixture
-def host(v1_44: Api, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def host(api: Api, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Where published ports are found: the network namespace of the engine that DOCKER_HOST names."""
-    monkeypatch.setenv("DOCKER_HOST", f"unix://{v1_44.path}")
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{api.path}")
     monkeypatch.setattr(testcontainers_config, "ryuk_disabled", True)  # its image comes from the internet
     monkeypatch.setattr(testcontainers_config, "sleep_time", 0.1)
-    yield Path(f"/proc/{v1_44.pid}/ns/net")
+    yield Path(f"/proc/{api.pid}/ns/net")
     gc.collect()
 
 
@@ -75,7 +76,7 @@ def test_a_web_server(host: Path, tmp_path: Path) -> None:
     netns.call(host, use)
 
 
-def test_containers_meet_in_a_network(host: Path, v1_44: Api) -> None:
+def test_containers_meet_in_a_network(host: Path, api: Api) -> None:
     check = {"test": ["CMD", "true"], "interval": 100_000_000}
     with Network() as network:
         server = DockerContainer("busybox", command="httpd -f -h /etc", network=network, network_aliases=["web"])
@@ -84,12 +85,10 @@ def test_containers_meet_in_a_network(host: Path, v1_44: Api) -> None:
             with client.waiting_for(ExecWaitStrategy(["wget", "-qO-", "http://web/hostname"])):
                 name = client.exec("wget -qO- http://web/hostname").output.decode()
                 assert server.get_container_id().startswith(name.strip())
-    assert (
-        v1_44.ok("GET", "/containers/json", all=1) == v1_44.ok("GET", "/networks", filters={"type": ["custom"]}) == []
-    )
+    assert api.ok("GET", "/containers/json", all=1) == api.ok("GET", "/networks", filters={"type": ["custom"]}) == []
 
 
-def test_an_image_of_ones_own(host: Path, v1_44: Api, tmp_path: Path) -> None:
+def test_an_image_of_ones_own(host: Path, api: Api, tmp_path: Path) -> None:
     # The strategy fails if the program ends between its look at the log and its look at the container.
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCMD echo built; until [ -e /seen ]; do sleep 0.05; done\n")
     with (
@@ -98,4 +97,4 @@ def test_an_image_of_ones_own(host: Path, v1_44: Api, tmp_path: Path) -> None:
     ):
         box.exec("touch /seen")
         assert box.wait() == 0
-    assert v1_44("GET", "/images/own:test/json").status == 404
+    assert api("GET", "/images/own:test/json").status == 404

@@ -20,8 +20,7 @@ def refused(api: Api, status: int = 400, **host: object) -> str:
     return str(answer.value["message"])
 
 
-def test_typed_mounts(v1_44: Api, tmp_path: Path) -> None:
-    api = v1_44.at("1.24")
+def test_typed_mounts(api: Api, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("from the host\n")
     driver = {"Name": "local", "Options": {"type": "tmpfs", "device": "tmpfs"}}
     mounts = [
@@ -41,7 +40,7 @@ def test_typed_mounts(v1_44: Api, tmp_path: Path) -> None:
     assert [line[8:] for line in logs.splitlines()] == ["from the host", "refused", "1024", "700", "1"]
     assert api.output("cat", "/kept/f", host={"Binds": ["kept:/kept"]}) == "1\n"  # it outlives its container
     assert api.ok("GET", "/volumes/kept")["Labels"] == {"a": "b"}
-    shown = v1_44.inspect(container)
+    shown = api.at("1.44").inspect(container)
     plain = {**mounts[0], "BindOptions": {"ReadOnlyNonRecursive": True}}  # as it was when this version was new
     assert shown["HostConfig"]["Mounts"] == [plain, *mounts[1:]]
     assert {(mount["Type"], mount["Destination"], mount["RW"]) for mount in shown["Mounts"]} == {
@@ -79,8 +78,7 @@ def test_typed_mounts_that_cannot_be(api: Api, tmp_path: Path) -> None:
     assert (answer.status, "does not exist" in answer.value["message"], late.exists()) == (400, True, False)
 
 
-def test_cpu_time_masks_and_devices(v1_44: Api) -> None:
-    api = v1_44.at("1.24")
+def test_cpu_time_masks_and_devices(api: Api) -> None:
     host = {
         "NanoCpus": 500_000_000,
         "MaskedPaths": ["/proc/uptime"],
@@ -93,7 +91,7 @@ def test_cpu_time_masks_and_devices(v1_44: Api) -> None:
     logs = api("GET", f"/containers/{container}/logs", stdout=1).body.decode(errors="replace")
     first, masked = [line[8:] for line in logs.splitlines()]
     assert (first.split()[0], masked) == ("50000", "0")
-    shown = v1_44.inspect(container)
+    shown = api.at("1.44").inspect(container)
     assert {key: shown["HostConfig"][key] for key in host} == host
     assert (shown["Config"]["StopTimeout"], shown["HostConfig"]["CpuQuota"]) == (3, 0)
     assert "cannot both be set" in refused(api, NanoCpus=1_000_000_000, CpuQuota=5000)

@@ -17,17 +17,17 @@ import pytest
 from lab.wait import until
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 VALUE = b"SHOAL-SECRET-0f3a9c"
 GOLANG = {"Name": "golang"}
 
 
 @pytest.fixture
-def swarm(v1_44: Api) -> Iterator[Api]:
-    v1_44.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
-    yield v1_44
-    v1_44.ok("POST", "/swarm/leave", force=1)
+def swarm(api: Api) -> Iterator[Api]:
+    api.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
+    yield api
+    api.ok("POST", "/swarm/leave", force=1)
 
 
 def body(name: str, data: bytes = VALUE, **more: Any) -> dict[str, Any]:
@@ -87,12 +87,12 @@ def test_their_life(swarm: Api, kind: str) -> None:
     until(lambda: told(swarm, began, **{kind: ["key"]}) == wanted_events, timeout_s=15, what="the events")
 
 
-def test_what_is_refused_by_name(v1_44: Api) -> None:
-    assert [v1_44("GET", page).status for page in ("/secrets", "/configs")] == [503, 503]
-    assert v1_44("POST", "/configs/create", body("key")).status == 503
-    v1_44.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
-    answer = v1_44("POST", "/secrets/create", body("key", Driver={"Name": "vault"}))
-    v1_44.ok("POST", "/swarm/leave", force=1)
+def test_what_is_refused_by_name(api: Api) -> None:
+    assert [api("GET", page).status for page in ("/secrets", "/configs")] == [503, 503]
+    assert api("POST", "/configs/create", body("key")).status == 503
+    api.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
+    answer = api("POST", "/secrets/create", body("key", Driver={"Name": "vault"}))
+    api.ok("POST", "/swarm/leave", force=1)
     assert (answer.status, "Driver" in answer.message) == (501, True)
 
 

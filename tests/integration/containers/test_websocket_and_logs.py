@@ -10,14 +10,14 @@ import pytest
 
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 SCRIPT = "echo ready; read x; echo got $x; echo problem >&2; read y"
 UPGRADE = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
 
 
 @pytest.mark.promise("1.28/containers.attach-ws.frames")
 @pytest.mark.promise(*(f"1.42/containers.attach-ws.query.{name}" for name in ("stdin", "stdout", "stderr")))
-def test_a_websocket_has_the_streams_it_asks_for(v1_44: Api) -> None:
+def test_a_websocket_has_the_streams_it_asks_for(api: Api) -> None:
     async def texts(api: Api, container: str, **query: Any) -> list[Any]:
         """What the log has for it, frame by frame."""
         url = f"http://shoal{api.url(f'/containers/{container}/attach/ws', {'logs': 1, **query})}"
@@ -26,35 +26,35 @@ def test_a_websocket_has_the_streams_it_asks_for(v1_44: Api) -> None:
             return [message.data async for message in socket]
 
     async def typed(container: str) -> bytes:
-        url = f"http://shoal{v1_44.url(f'/containers/{container}/attach/ws', {'stream': 1, 'stdin': 1, 'stderr': 1})}"
-        connector = aiohttp.UnixConnector(str(v1_44.path))
+        url = f"http://shoal{api.url(f'/containers/{container}/attach/ws', {'stream': 1, 'stdin': 1, 'stderr': 1})}"
+        connector = aiohttp.UnixConnector(str(api.path))
         async with aiohttp.ClientSession(connector=connector) as session, session.ws_connect(url) as socket:
             await socket.send_bytes(b"word\n")
             message = await socket.receive(timeout=20)
             assert message.type is aiohttp.WSMsgType.BINARY
             return bytes(message.data)
 
-    container = v1_44.run("", "sh", "-c", SCRIPT, OpenStdin=True)
+    container = api.run("", "sh", "-c", SCRIPT, OpenStdin=True)
     assert asyncio.run(typed(container)) == b"problem\n"  # and nothing of the output
-    v1_44.ok("POST", f"/containers/{container}/kill")
-    assert b"".join(asyncio.run(texts(v1_44, container, stdout=1))) == b"ready\ngot word\n"
-    assert b"".join(asyncio.run(texts(v1_44, container, stderr=1))) == b"problem\n"
-    assert asyncio.run(texts(v1_44, container)) == []
-    assert "".join(asyncio.run(texts(v1_44.at("1.27"), container, stderr=1))) == "problem\n"
+    api.ok("POST", f"/containers/{container}/kill")
+    assert b"".join(asyncio.run(texts(api, container, stdout=1))) == b"ready\ngot word\n"
+    assert b"".join(asyncio.run(texts(api, container, stderr=1))) == b"problem\n"
+    assert asyncio.run(texts(api, container)) == []
+    assert "".join(asyncio.run(texts(api.at("1.27"), container, stderr=1))) == "problem\n"
 
 
 @pytest.mark.promise("1.40/containers.logs.status.101")
-def test_logs_take_no_connection_over(v1_44: Api) -> None:
-    container = v1_44.create("", "echo", "hello")
-    v1_44.ok("POST", f"/containers/{container}/start")
-    v1_44.ok("POST", f"/containers/{container}/wait")
-    with v1_44.taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
+def test_logs_take_no_connection_over(api: Api) -> None:
+    container = api.create("", "echo", "hello")
+    api.ok("POST", f"/containers/{container}/start")
+    api.ok("POST", f"/containers/{container}/wait")
+    with api.taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
         assert stream.status == 200
         assert b"hello\n" in stream.until(b"hello\n")
-    with v1_44.at("1.39").taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
+    with api.at("1.39").taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
         assert stream.status == 101
 
 
-def test_who_asks_for_nothing_gets_nothing(v1_44: Api) -> None:
-    answer = v1_44("POST", f"/containers/{v1_44.run('', 'sleep', '100')}/attach")
+def test_who_asks_for_nothing_gets_nothing(api: Api) -> None:
+    answer = api("POST", f"/containers/{api.run('', 'sleep', '100')}/attach")
     assert (answer.status, answer.body) == (200, b"")

@@ -265,3 +265,13 @@ def test_a_network_without_ipv4(newest: Api) -> None:
     newest.at("1.47").ok("POST", "/networks/create", wish)
     assert newest.ok("GET", "/networks/old")["EnableIPv4"] is True
     assert newest("POST", "/networks/create", {**wish, "Name": "wired", "Driver": "macvlan"}).status == 501
+
+
+def test_the_list_of_containers_has_the_aliases_of_an_inspection(newest: Api) -> None:
+    newest.ok("POST", "/networks/create", {"Name": "own"})
+    endpoints = {"EndpointsConfig": {"own": {"Aliases": ["db"]}}}
+    container = newest.run(host={"NetworkMode": "own"}, NetworkingConfig=endpoints)
+    for version, aliases in (("1.44", ["db", container[:12]]), ("1.45", ["db"])):
+        (row,) = newest.at(version).ok("GET", "/containers/json")
+        shown = (row, newest.at(version).inspect(container))
+        assert [each["NetworkSettings"]["Networks"]["own"]["Aliases"] for each in shown] == [aliases, aliases]

@@ -12,7 +12,7 @@ import pytest
 from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 
 def told(api: Api, since: float, **filters: list[str]) -> list[dict[str, Any]]:
@@ -23,24 +23,24 @@ def told(api: Api, since: float, **filters: list[str]) -> list[dict[str, Any]]:
 
 
 @pytest.mark.promise("1.25/general.version-prefix", "1.25/general.headers.Api-Version", "1.28/general.headers.OSType")
-def test_paths_and_headers(v1_44: Api) -> None:
-    assert "CDISpecDirs" in v1_44.at("").ok("GET", "/info")  # as the newest version has it
-    for api in (v1_44, v1_44.at("1.24"), v1_44.at("")):
+def test_paths_and_headers(api: Api) -> None:
+    assert "CDISpecDirs" in api.at("").ok("GET", "/info")  # as the newest version has it
+    for version in ("1.44", "1.24", ""):
         for path in ("/version", "/nosuch"):
-            headers = api("GET", path).headers
+            headers = api.at(version)("GET", path).headers
             assert (headers["api-version"], headers["ostype"]) == (NEWEST, "linux")
 
 
 @pytest.mark.promise("1.34/general.unsupported-version.text")
-def test_a_version_that_is_too_new(v1_44: Api) -> None:
-    refused = v1_44.at("1.99")("GET", "/info")
+def test_a_version_that_is_too_new(api: Api) -> None:
+    refused = api.at("1.99")("GET", "/info")
     assert refused.message == f"client version 1.99 is too new. Maximum supported API version is {NEWEST}"
 
 
 @pytest.mark.promise("1.39/misc.ping.headers.Builder-Version")
-def test_the_builder_to_use(v1_44: Api) -> None:
+def test_the_builder_to_use(api: Api) -> None:
     """The classic one: buildx would ask for sessions."""
-    assert v1_44("GET", "/_ping").headers["builder-version"] == "1"
+    assert api("GET", "/_ping").headers["builder-version"] == "1"
 
 
 @pytest.mark.promise(
@@ -51,8 +51,8 @@ def test_the_builder_to_use(v1_44: Api) -> None:
     *(f"1.41/misc.info.response.{name}" for name in ("ClusterStore", "ClusterAdvertise", "SystemStatus")),
     *(f"1.41/misc.info.response.{name}" for name in ("CgroupVersion", "OSVersion")),
 )  # fmt: skip
-def test_info(v1_44: Api) -> None:
-    info, older, first = (v1_44.at(version).ok("GET", "/info") for version in ("1.44", "1.40", "1.24"))
+def test_info(api: Api) -> None:
+    info, older, first = (api.at(version).ok("GET", "/info") for version in ("1.44", "1.40", "1.24"))
     assert (info["SecurityOptions"], first["SecurityOptions"]) == (["name=seccomp,profile=builtin"], ["seccomp"])
     assert (info["Isolation"], info["GenericResources"]) == ("", None)
     assert info["CDISpecDirs"] == ["/etc/cdi", "/var/run/cdi"]
@@ -87,15 +87,15 @@ def test_settings_that_info_tells() -> None:
     "1.25/misc.version.response.MinAPIVersion", "1.35/misc.version.response.Components",
     "1.35/misc.version.response.Platform", "1.35/misc.version.response.Platform.Name",
 )  # fmt: skip
-def test_version(v1_44: Api) -> None:
-    found = v1_44.ok("GET", "/version")
+def test_version(api: Api) -> None:
+    found = api.ok("GET", "/version")
     engine, runtime = found["Components"]
     assert (found["MinAPIVersion"], found["Platform"]) == ("1.24", {"Name": "Shoal"})
     assert (engine["Name"], engine["Version"]) == ("Engine", found["Version"])
     assert engine["Details"]["ApiVersion"] == found["ApiVersion"] == NEWEST
     assert all(found[name] == text for name, text in engine["Details"].items() if name != "Experimental")
     assert runtime["Version"] != ""
-    assert not {"MinAPIVersion", "Platform", "Components"} & v1_44.at("1.24").ok("GET", "/version").keys()
+    assert not {"MinAPIVersion", "Platform", "Components"} & api.at("1.24").ok("GET", "/version").keys()
 
 
 @pytest.mark.promise(
@@ -103,33 +103,33 @@ def test_version(v1_44: Api) -> None:
     "1.36/misc.events.response.events.container.exec_die", "1.41/misc.events.response.events.image.prune",
     "1.41/misc.events.response.events.builder.prune",
 )  # fmt: skip
-def test_events(v1_44: Api) -> None:
+def test_events(api: Api) -> None:
     began = time.time()
-    container = v1_44.run("web")
-    assert v1_44.exec(container, "sh", "-c", "exit 3")[0] == 3
-    (died,) = until(lambda: told(v1_44, began, event=["exec_die"]) or None, timeout_s=10, what="the end of the command")
+    container = api.run("web")
+    assert api.exec(container, "sh", "-c", "exit 3")[0] == 3
+    (died,) = until(lambda: told(api, began, event=["exec_die"]) or None, timeout_s=10, what="the end of the command")
     attributes = died["Actor"]["Attributes"]
     assert (died["Actor"]["ID"], attributes["exitCode"], len(attributes["execID"])) == (container, "3", 64)
-    v1_44.ok("POST", "/images/prune", filters={"until": ["2001-01-01"]})
-    v1_44.ok("POST", "/build/prune", filters={"id": ["nosuch"]})
-    assert [each["Type"] for each in told(v1_44, began, event=["prune"])] == ["image", "builder"]
-    everything = told(v1_44, began)
+    api.ok("POST", "/images/prune", filters={"until": ["2001-01-01"]})
+    api.ok("POST", "/build/prune", filters={"id": ["nosuch"]})
+    assert [each["Type"] for each in told(api, began, event=["prune"])] == ["image", "builder"]
+    everything = told(api, began)
     assert {each["scope"] for each in everything} == {"local"}
-    assert told(v1_44, began, scope=["local"]) == everything
-    assert told(v1_44, began, scope=["swarm"]) == []
-    assert told(v1_44, began, status=["start"]) == everything  # an unknown filter
-    assert not any("scope" in each for each in told(v1_44.at("1.24"), began))
+    assert told(api, began, scope=["local"]) == everything
+    assert told(api, began, scope=["swarm"]) == []
+    assert told(api, began, status=["start"]) == everything  # an unknown filter
+    assert not any("scope" in each for each in told(api.at("1.24"), began))
 
 
 @pytest.mark.promise("1.39/misc.auth.status.401")
-def test_a_wrong_password(v1_44: Api) -> None:
+def test_a_wrong_password(api: Api) -> None:
     page = "mkdir -p /w/v2 && echo {} >/w/v2/index.html && echo /:user:secret >/conf"
     serve = f"{page} && exec httpd -f -p 127.0.0.1:5099 -h /w -c /conf"
-    v1_44.run("", "sh", "-c", serve, host={"NetworkMode": "host"})
+    api.run("", "sh", "-c", serve, host={"NetworkMode": "host"})
 
     def status(password: str) -> int:
         login = {"username": "user", "password": password, "serveraddress": "127.0.0.1:5099"}
-        return v1_44("POST", "/auth", login).status
+        return api("POST", "/auth", login).status
 
     until(lambda: status("secret") == 200, timeout_s=20, what="the registry to take the password")
     assert status("wrong") == 401

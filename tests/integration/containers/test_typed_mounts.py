@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 MOUNTS = "containers.create.body.HostConfig.Mounts"
 WRITE = "for d in /x /x/below; do touch $d/new 2>/dev/null && echo written || echo refused; done; ls /x/below | sort"
 
@@ -22,16 +22,16 @@ def there(api: Api, *command: str | Path) -> None:
 
 
 @pytest.fixture
-def tree(v1_44: Api, tmp_path: Path) -> Iterator[Path]:
+def tree(api: Api, tmp_path: Path) -> Iterator[Path]:
     """A directory with another file system below it, as the daemon sees it; that one has one file."""
     below = tmp_path / "below"
     below.mkdir()
-    there(v1_44, "mount", "-t", "tmpfs", "below", below)
+    there(api, "mount", "-t", "tmpfs", "below", below)
     try:
-        there(v1_44, "touch", below / "file")
+        there(api, "touch", below / "file")
         yield tmp_path
     finally:
-        there(v1_44, "umount", "--lazy", below)
+        there(api, "umount", "--lazy", below)
 
 
 def seen(api: Api, tree: Path, *, readonly: bool, **options: Any) -> list[str]:
@@ -41,59 +41,59 @@ def seen(api: Api, tree: Path, *, readonly: bool, **options: Any) -> list[str]:
 
 
 @pytest.mark.promise(f"1.40/{MOUNTS}.BindOptions.NonRecursive")
-def test_a_bind_without_the_mounts_below_it(v1_44: Api, tree: Path) -> None:
-    assert seen(v1_44, tree, readonly=False) == ["written", "written", "file", "new"]
-    assert "file" not in seen(v1_44, tree, readonly=False, NonRecursive=True)
-    assert "file" in seen(v1_44.at("1.39"), tree, readonly=False, NonRecursive=True)  # not known yet
+def test_a_bind_without_the_mounts_below_it(api: Api, tree: Path) -> None:
+    assert seen(api, tree, readonly=False) == ["written", "written", "file", "new"]
+    assert "file" not in seen(api, tree, readonly=False, NonRecursive=True)
+    assert "file" in seen(api.at("1.39"), tree, readonly=False, NonRecursive=True)  # not known yet
 
 
 @pytest.mark.promise(f"1.44/{MOUNTS}.read-only-recursive", f"1.44/{MOUNTS}.BindOptions.ReadOnlyNonRecursive")
-def test_what_is_read_only_below_a_read_only_bind(v1_44: Api, tree: Path) -> None:
-    assert seen(v1_44, tree, readonly=True) == ["refused", "refused", "file"]
-    assert seen(v1_44, tree, readonly=True, ReadOnlyNonRecursive=True)[:2] == ["refused", "written"]
-    assert seen(v1_44.at("1.43"), tree, readonly=True)[:2] == ["refused", "written"]
+def test_what_is_read_only_below_a_read_only_bind(api: Api, tree: Path) -> None:
+    assert seen(api, tree, readonly=True) == ["refused", "refused", "file"]
+    assert seen(api, tree, readonly=True, ReadOnlyNonRecursive=True)[:2] == ["refused", "written"]
+    assert seen(api.at("1.43"), tree, readonly=True)[:2] == ["refused", "written"]
 
 
-def test_what_the_host_forbids_on_a_source_stays_forbidden(v1_44: Api, tmp_path: Path) -> None:
+def test_what_the_host_forbids_on_a_source_stays_forbidden(api: Api, tmp_path: Path) -> None:
     """Also for a volume whose options forbid it."""
     options = {"type": "none", "device": str(tmp_path), "o": "bind,ro,noexec"}
-    v1_44.ok("POST", "/volumes/create", {"Name": "limited", "DriverOpts": options})
-    there(v1_44, "mount", "--bind", tmp_path, tmp_path)
+    api.ok("POST", "/volumes/create", {"Name": "limited", "DriverOpts": options})
+    there(api, "mount", "--bind", tmp_path, tmp_path)
     try:
-        there(v1_44, "mount", "-o", "remount,bind,ro,nosuid,nodev,noexec", tmp_path)
+        there(api, "mount", "-o", "remount,bind,ro,nosuid,nodev,noexec", tmp_path)
         binds = [f"{tmp_path}:/a", f"{tmp_path}:/b:ro", "limited:/c"]
-        lines = v1_44.output("grep", " /[abc] ", "/proc/self/mountinfo", host={"Binds": binds}).splitlines()
+        lines = api.output("grep", " /[abc] ", "/proc/self/mountinfo", host={"Binds": binds}).splitlines()
     finally:
-        there(v1_44, "umount", "--lazy", tmp_path)
+        there(api, "umount", "--lazy", tmp_path)
     found = {line.split()[4]: set(line.split()[5].split(",")) for line in lines}
     assert {"ro", "nosuid", "nodev", "noexec"} <= found["/a"] & found["/b"]
     assert {"ro", "noexec"} <= found["/c"]
 
 
-def test_a_container_that_sees_the_engine_s_mounts_sees_them_come_and_go(v1_44: Api, tmp_path: Path) -> None:
-    root = v1_44.ok("GET", "/info")["DockerRootDir"]
-    there(v1_44, "mount", "--bind", tmp_path, tmp_path)
-    there(v1_44, "mount", "--make-shared", tmp_path)
+def test_a_container_that_sees_the_engine_s_mounts_sees_them_come_and_go(api: Api, tmp_path: Path) -> None:
+    root = api.ok("GET", "/info")["DockerRootDir"]
+    there(api, "mount", "--bind", tmp_path, tmp_path)
+    there(api, "mount", "--make-shared", tmp_path)
     (tmp_path / "late").mkdir()
     host = {"Binds": [f"{Path(root).parent}:/near", f"{tmp_path}:/x:rslave"]}
     try:
-        container = v1_44.run("", "sleep", "1000", host=host)
-        mounts = {mount["Destination"]: mount["Propagation"] for mount in v1_44.inspect(container)["Mounts"]}
+        container = api.run("", "sleep", "1000", host=host)
+        mounts = {mount["Destination"]: mount["Propagation"] for mount in api.inspect(container)["Mounts"]}
         assert mounts == {"/near": "rslave", "/x": "rslave"}
-        there(v1_44, "mount", "-t", "tmpfs", "late", tmp_path / "late")
-        assert v1_44.exec(container, "grep", "-c", " /x/late ", "/proc/mounts") == (0, "1\n")
+        there(api, "mount", "-t", "tmpfs", "late", tmp_path / "late")
+        assert api.exec(container, "grep", "-c", " /x/late ", "/proc/mounts") == (0, "1\n")
     finally:
-        there(v1_44, "umount", "--lazy", "--recursive", tmp_path)
+        there(api, "umount", "--lazy", "--recursive", tmp_path)
 
 
 @pytest.mark.promise("1.40/containers.create.body.HostConfig.KernelMemoryTCP")
-def test_a_limit_for_the_buffers_of_connections(v1_44: Api) -> None:
+def test_a_limit_for_the_buffers_of_connections(api: Api) -> None:
     file = Path("/sys/fs/cgroup/memory/memory.kmem.tcp.limit_in_bytes")
     if not file.exists():
         pytest.skip("the kernel has no such limit")
     host = {"KernelMemoryTCP": 8 << 20}
-    assert v1_44.output("cat", str(file), host=host).strip() == str(8 << 20)
-    assert v1_44.at("1.39").output("cat", str(file), host=host).strip() != str(8 << 20)
+    assert api.output("cat", str(file), host=host).strip() == str(8 << 20)
+    assert api.at("1.39").output("cat", str(file), host=host).strip() != str(8 << 20)
 
 
 def part_of(volume: str, subpath: str) -> dict[str, Any]:
@@ -161,12 +161,12 @@ def test_a_link_that_comes_meanwhile_leads_nowhere(newest: Api) -> None:
     assert seen <= {b"inside\n"}
 
 
-def test_a_tmpfs_has_the_mode_of_the_directory_below(v1_44: Api) -> None:
+def test_a_tmpfs_has_the_mode_of_the_directory_below(api: Api) -> None:
     """One that a start has made counts for nothing: any user may write there, at each start."""
     tmpfs = {"/root": "", "/tmp": "mode=711", "/made/here": ""}
-    container = v1_44.run("", "sleep", "100", host={"Tmpfs": tmpfs})
-    plain = v1_44.output("stat", "-c", "%a", "/root").strip()
+    container = api.run("", "sleep", "100", host={"Tmpfs": tmpfs})
+    plain = api.output("stat", "-c", "%a", "/root").strip()
     assert plain != "1777"
     for _ in range(2):
-        assert v1_44.exec(container, "stat", "-c", "%a", *tmpfs)[1].split() == [plain, "711", "1777"]
-        v1_44.ok("POST", f"/containers/{container}/restart", t=0)
+        assert api.exec(container, "stat", "-c", "%a", *tmpfs)[1].split() == [plain, "711", "1777"]
+        api.ok("POST", f"/containers/{container}/restart", t=0)

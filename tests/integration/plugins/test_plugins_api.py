@@ -17,7 +17,7 @@ from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.plugin_archive import LOG_DRIVER, LOG_PROGRAM, archive, config
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 NAME = "127.0.0.1:5000/acme/vols"
 FULL = f"{NAME}:latest"
 REGISTRY = """
@@ -29,20 +29,20 @@ http: {addr: "127.0.0.1:5000"}
 
 
 @pytest.fixture(autouse=True)
-def _no_plugins(v1_44: Api) -> Iterator[None]:
+def _no_plugins(api: Api) -> Iterator[None]:
     yield
-    for volume in v1_44.ok("GET", "/volumes")["Volumes"]:
-        v1_44.ok("DELETE", f"/volumes/{volume['Name']}")
-    for plugin in v1_44.ok("GET", "/plugins"):
-        v1_44("DELETE", f"/plugins/{plugin['Name']}", force=1)
+    for volume in api.ok("GET", "/volumes")["Volumes"]:
+        api.ok("DELETE", f"/volumes/{volume['Name']}")
+    for plugin in api.ok("GET", "/plugins"):
+        api("DELETE", f"/plugins/{plugin['Name']}", force=1)
 
 
 @pytest.fixture
-def registry(v1_44: Api, tmp_path: Path) -> Iterator[None]:
+def registry(api: Api, tmp_path: Path) -> Iterator[None]:
     """One on the daemon's own loopback."""
     (tmp_path / "registry.yml").write_text(REGISTRY % (tmp_path / "registry"))
     log = tmp_path / "registry.log"
-    argv = ["nsenter", "-t", str(v1_44.pid), "--net", str(program("docker-registry")), "serve"]
+    argv = ["nsenter", "-t", str(api.pid), "--net", str(program("docker-registry")), "serve"]
     with open(log, "wb") as output:
         process = subprocess.Popen(
             [*argv, str(tmp_path / "registry.yml")], stdout=output, stderr=output, env=tool_environment()
@@ -79,12 +79,12 @@ def names(api: Api, **filters: list[str]) -> list[str]:
     "1.38/plugins.inspect.response.Config.Interface.ProtocolScheme",
     "1.25/plugins.set.post",
 )
-def test_what_is_reported_of_a_plugin(v1_44: Api) -> None:
+def test_what_is_reported_of_a_plugin(api: Api) -> None:
     interface = {"Types": ["docker.volumedriver/1.0"], "Socket": "vols.sock", "ProtocolScheme": "moby.plugins.http/v1"}
-    create(v1_44, "acme/vols", Interface=interface, IpcHost=True, DockerVersion="28.5.2")
-    assert v1_44("POST", "/plugins/acme/vols/set", ["FAIL=1"]).status == 204
-    plugin = v1_44.ok("GET", "/plugins/acme/vols/json")
-    assert v1_44.ok("GET", "/plugins") == [plugin]
+    create(api, "acme/vols", Interface=interface, IpcHost=True, DockerVersion="28.5.2")
+    assert api("POST", "/plugins/acme/vols/set", ["FAIL=1"]).status == 204
+    plugin = api.ok("GET", "/plugins/acme/vols/json")
+    assert api.ok("GET", "/plugins") == [plugin]
     assert plugin.keys() == {"Id", "Name", "Enabled", "Settings", "PluginReference", "Config"}
     assert (plugin["Name"], plugin["PluginReference"]) == ("acme/vols:latest",) * 2
     assert plugin["Enabled"] is False
@@ -103,10 +103,10 @@ def test_what_is_reported_of_a_plugin(v1_44: Api) -> None:
     assert (description["IpcHost"], description["PidHost"], description["DockerVersion"]) == (True, False, "28.5.2")
     assert (description["rootfs"]["type"], len(description["rootfs"]["diff_ids"])) == ("layers", 1)
 
-    older = v1_44.at("1.28").ok("GET", "/plugins/acme/vols/json")["Config"]
+    older = api.at("1.28").ok("GET", "/plugins/acme/vols/json")["Config"]
     assert description.keys() - older.keys() == {"IpcHost", "PidHost", "DockerVersion"}
     assert "ProtocolScheme" not in older["Interface"]
-    first = v1_44.at("1.24")
+    first = api.at("1.24")
     old = first.ok("GET", "/plugins/acme/vols")
     assert first.ok("GET", "/plugins") == [old]
     assert old.keys() == {"Id", "Name", "Tag", "Active", "Config", "Manifest"}
@@ -122,108 +122,108 @@ def test_what_is_reported_of_a_plugin(v1_44: Api) -> None:
     "1.25/plugins.disable.query.force",
     "1.25/plugins.remove.query.force",
 )
-def test_filters_and_states(v1_44: Api) -> None:
-    create(v1_44, "acme/on")
-    create(v1_44, "acme/off")
-    create(v1_44, "acme/authz", Interface={"Types": ["docker.authz/1.0"], "Socket": "a.sock"})
-    assert v1_44("POST", "/plugins/acme/on/enable", timeout=30).status == 200
-    assert names(v1_44, enabled=["true"]) == ["acme/on:latest"]
-    assert names(v1_44, enabled=["false"]) == ["acme/authz:latest", "acme/off:latest"]
-    assert names(v1_44, capability=["volumedriver"]) == ["acme/off:latest", "acme/on:latest"]
-    assert names(v1_44, capability=["authz"], enabled=["true"]) == []
+def test_filters_and_states(api: Api) -> None:
+    create(api, "acme/on")
+    create(api, "acme/off")
+    create(api, "acme/authz", Interface={"Types": ["docker.authz/1.0"], "Socket": "a.sock"})
+    assert api("POST", "/plugins/acme/on/enable", timeout=30).status == 200
+    assert names(api, enabled=["true"]) == ["acme/on:latest"]
+    assert names(api, enabled=["false"]) == ["acme/authz:latest", "acme/off:latest"]
+    assert names(api, capability=["volumedriver"]) == ["acme/off:latest", "acme/on:latest"]
+    assert names(api, capability=["authz"], enabled=["true"]) == []
     for wrong in ({"enabled": ["maybe"]}, {"colour": ["red"]}):
-        assert v1_44("GET", "/plugins", filters=wrong).status == 400
+        assert api("GET", "/plugins", filters=wrong).status == 400
 
-    v1_44.ok("POST", "/volumes/create", {"Name": "used", "Driver": "acme/on"})
-    assert v1_44("POST", "/plugins/acme/on/disable").status == 409
-    assert v1_44("POST", "/plugins/acme/on/disable", force=1).status == 200
-    assert v1_44("POST", "/plugins/acme/on/enable").status == 200
-    assert v1_44("DELETE", "/volumes/used").status == 204
-    assert v1_44("DELETE", "/plugins/acme/on").status == 500
-    assert v1_44("DELETE", "/plugins/acme/on", force=1).status == 200
+    api.ok("POST", "/volumes/create", {"Name": "used", "Driver": "acme/on"})
+    assert api("POST", "/plugins/acme/on/disable").status == 409
+    assert api("POST", "/plugins/acme/on/disable", force=1).status == 200
+    assert api("POST", "/plugins/acme/on/enable").status == 200
+    assert api("DELETE", "/volumes/used").status == 204
+    assert api("DELETE", "/plugins/acme/on").status == 500
+    assert api("DELETE", "/plugins/acme/on", force=1).status == 200
 
 
-def test_a_plugin_that_does_not_listen_in_time(v1_44: Api) -> None:
-    create(v1_44, "acme/mute", Entrypoint=["/usr/bin/sleep", "99"])
+def test_a_plugin_that_does_not_listen_in_time(api: Api) -> None:
+    create(api, "acme/mute", Entrypoint=["/usr/bin/sleep", "99"])
     began = time.monotonic()
-    refused = v1_44("POST", "/plugins/acme/mute/enable", timeout=1)
+    refused = api("POST", "/plugins/acme/mute/enable", timeout=1)
     assert (refused.status, "does not listen on vols.sock after 1 s" in refused.message) == (500, True)
     assert time.monotonic() - began < 20
-    assert v1_44("POST", "/plugins/acme/mute/enable", timeout=-1).status == 400
-    assert names(v1_44, enabled=["true"]) == []
+    assert api("POST", "/plugins/acme/mute/enable", timeout=-1).status == 400
+    assert names(api, enabled=["true"]) == []
 
 
 @pytest.mark.promise(
     "1.25/plugins.privileges.get", "1.25/plugins.pull.query.remote", "1.25/plugins.pull.body", "1.25/plugins.push.post"
 )
 @pytest.mark.usefixtures("registry")
-def test_what_it_asks_for_is_granted_to_the_letter(v1_44: Api) -> None:
-    publish(v1_44, Network={"Type": "host"})
-    asked = v1_44.ok("GET", "/plugins/privileges", remote=NAME)
+def test_what_it_asks_for_is_granted_to_the_letter(api: Api) -> None:
+    publish(api, Network={"Type": "host"})
+    asked = api.ok("GET", "/plugins/privileges", remote=NAME)
     assert {each["Name"] for each in asked} == {"network", "mount", "device", "capabilities"}
-    assert v1_44.ok("GET", "/plugins") == []
+    assert api.ok("GET", "/plugins") == []
 
     def pull(granted: Any) -> Any:
-        return v1_44("POST", "/plugins/pull", granted, remote=NAME, name="mine")
+        return api("POST", "/plugins/pull", granted, remote=NAME, name="mine")
 
     more = {"Name": "host pid namespace", "Description": "", "Value": ["true"]}
     other = [{**asked[0], "Value": ["none"]}, *asked[1:]]
     for granted in (None, [], asked[1:], asked[:-1], [*asked, more], [*asked, asked[0]], [more, *asked[1:]], other):
         refused = pull(granted)
         assert (refused.status, "incorrect privileges" in refused.message) == (400, True), granted
-        assert v1_44.ok("GET", "/plugins") == []
+        assert api.ok("GET", "/plugins") == []
     assert "not granted: network [host]" in pull(asked[1:]).message
 
     done = pull(asked[::-1])
     said = [json.loads(line) for line in done.body.splitlines()]
     assert (done.status, said[0]["status"]) == (200, "Pulling from acme/vols")
     assert not any("error" in each for each in said)
-    plugin = v1_44.ok("GET", "/plugins/mine/json")
+    plugin = api.ok("GET", "/plugins/mine/json")
     assert (plugin["Name"], plugin["PluginReference"], plugin["Enabled"]) == ("mine:latest", FULL, False)
     assert pull(asked).status == 409
-    assert v1_44("POST", "/plugins/pull", asked).status == 500
+    assert api("POST", "/plugins/pull", asked).status == 500
 
-    first = v1_44.at("1.24")("POST", "/plugins/pull", name=NAME)  # asks nobody, and tells
+    first = api.at("1.24")("POST", "/plugins/pull", name=NAME)  # asks nobody, and tells
     assert (first.status, first.value) == (200, asked)
 
 
 @pytest.mark.promise("1.26/plugins.upgrade.post")
 @pytest.mark.usefixtures("registry")
-def test_an_upgrade_keeps_settings_and_data(v1_44: Api) -> None:
-    publish(v1_44, f"{NAME}:2", Description="the second")
-    create(v1_44, "mine")
-    assert v1_44("POST", "/plugins/mine/set", ["args=unused"]).status == 204
-    assert v1_44("POST", "/plugins/mine/enable").status == 200
-    v1_44.ok("POST", "/volumes/create", {"Name": "kept", "Driver": "mine"})
-    v1_44.output("sh", "-c", "echo x >/v/f", host={"Binds": ["kept:/v"]})
-    asked = v1_44.ok("GET", "/plugins/privileges", remote=f"{NAME}:2")
+def test_an_upgrade_keeps_settings_and_data(api: Api) -> None:
+    publish(api, f"{NAME}:2", Description="the second")
+    create(api, "mine")
+    assert api("POST", "/plugins/mine/set", ["args=unused"]).status == 204
+    assert api("POST", "/plugins/mine/enable").status == 200
+    api.ok("POST", "/volumes/create", {"Name": "kept", "Driver": "mine"})
+    api.output("sh", "-c", "echo x >/v/f", host={"Binds": ["kept:/v"]})
+    asked = api.ok("GET", "/plugins/privileges", remote=f"{NAME}:2")
 
     def upgrade(granted: Any, name: str = "mine") -> Any:
-        return v1_44("POST", f"/plugins/{name}/upgrade", granted, remote=f"{NAME}:2")
+        return api("POST", f"/plugins/{name}/upgrade", granted, remote=f"{NAME}:2")
 
     running = upgrade(asked)
     assert (running.status, "must be disabled before upgrading" in running.message) == (409, True)
-    assert v1_44("POST", "/plugins/mine/disable", force=1).status == 200
-    before = v1_44.ok("GET", "/plugins/mine/json")
+    assert api("POST", "/plugins/mine/disable", force=1).status == 200
+    before = api.ok("GET", "/plugins/mine/json")
     assert upgrade(asked[1:]).status == 400
     assert upgrade(asked, "nosuch").status == 404
-    assert v1_44.ok("GET", "/plugins/mine/json") == before
+    assert api.ok("GET", "/plugins/mine/json") == before
 
-    written = v1_44.path.parent / "lib/plugins/installed" / before["Id"] / "upper/of-the-first"
+    written = api.path.parent / "lib/plugins/installed" / before["Id"] / "upper/of-the-first"
     written.write_text("")
     done = upgrade(asked)
     assert (done.status, b"errorDetail" in done.body) == (200, False)
-    after = v1_44.ok("GET", "/plugins/mine/json")
+    after = api.ok("GET", "/plugins/mine/json")
     assert (after["Id"], after["Name"], after["Settings"]) == (before["Id"], before["Name"], before["Settings"])
     assert (after["Config"]["Description"], after["PluginReference"]) == ("the second", f"{NAME}:2")
-    assert v1_44("POST", "/plugins/mine/enable").status == 200
-    assert v1_44.output("cat", "/v/f", host={"Binds": ["kept:/v"]}) == "x\n"
+    assert api("POST", "/plugins/mine/enable").status == 200
+    assert api.output("cat", "/v/f", host={"Binds": ["kept:/v"]}) == "x\n"
     assert not written.exists()  # it belongs to a root that is no more
 
 
 @pytest.mark.usefixtures("registry")
-def test_the_docker_cli(v1_44: Api, tmp_path: Path) -> None:
-    cli = Cli(v1_44, tmp_path)
+def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
+    cli = Cli(api, tmp_path)
     since = str(time.time())
     source = tmp_path / "source"
     (source / "rootfs").mkdir(parents=True)
@@ -246,18 +246,18 @@ def test_the_docker_cli(v1_44: Api, tmp_path: Path) -> None:
     cli("plugin", "enable", "--timeout", "20", "vols")
     assert cli("plugin", "inspect", "-f", "{{.PluginReference}} {{.Enabled}}", "vols") == f"{FULL} true\n"
     cli("plugin", "rm", "-f", "vols")
-    events = v1_44("GET", "/events", since=since, until=str(time.time()), filters={"type": ["plugin"]}).body
+    events = api("GET", "/events", since=since, until=str(time.time()), filters={"type": ["plugin"]}).body
     told = [json.loads(line)["Action"] for line in events.splitlines()]
     assert told == ["create", "push", "remove", "pull", "enable", "disable", "pull", "enable", "remove"]
 
 
-def test_a_log_driver(v1_44: Api, tmp_path: Path) -> None:
-    cli = Cli(v1_44, tmp_path)
-    assert v1_44("POST", "/plugins/create", archive(LOG_PROGRAM, Interface=LOG_DRIVER), name="acme/logs").status == 204
+def test_a_log_driver(api: Api, tmp_path: Path) -> None:
+    cli = Cli(api, tmp_path)
+    assert api("POST", "/plugins/create", archive(LOG_PROGRAM, Interface=LOG_DRIVER), name="acme/logs").status == 204
     refused = cli.told("run", "--log-driver", "acme/logs", "busybox", "true")
     assert (refused[0], "plugin acme/logs:latest is disabled" in refused[1]) == (125, True)
     cli("plugin", "enable", "acme/logs")
-    home = v1_44.path.parent / "lib/plugins/installed" / v1_44.ok("GET", "/plugins/acme/logs/json")["Id"]
+    home = api.path.parent / "lib/plugins/installed" / api.ok("GET", "/plugins/acme/logs/json")["Id"]
 
     refused = cli.told("run", "--log-driver", "acme/logs", "--log-opt", "refuse=1", "busybox", "true")
     words = "failed to initialize logging driver: error creating logger: refuse is no option of mine"

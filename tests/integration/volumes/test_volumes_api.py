@@ -12,7 +12,7 @@ import pytest
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 ANONYMOUS = "com.docker.volume.anonymous"
 
 
@@ -30,23 +30,21 @@ def prune(api: Api, **filters: list[str]) -> list[str]:
     "1.42/volumes.prune.query.filters.all",
     "1.41/misc.events.response.events.volume.prune",
 )
-def test_a_prune_spares_names(v1_44: Api) -> None:
+def test_a_prune_spares_names(api: Api) -> None:
     """And whatever a container refers to, running or not, and data that is not the engine's own."""
-    used = make(v1_44)
-    v1_44.create("", host={"Binds": [f"{used}:/data"]})
-    make(v1_44, "elsewhere", DriverOpts={"type": "tmpfs", "device": "tmpfs"})
-    free, named = make(v1_44), make(v1_44, "named")
-    place = Path(v1_44.ok("GET", f"/volumes/{free}")["Mountpoint"])
+    used = make(api)
+    api.create("", host={"Binds": [f"{used}:/data"]})
+    make(api, "elsewhere", DriverOpts={"type": "tmpfs", "device": "tmpfs"})
+    free, named = make(api), make(api, "named")
+    place = Path(api.ok("GET", f"/volumes/{free}")["Mountpoint"])
     (place / "file").write_bytes(b"x" * 5000)
-    report = v1_44.ok("POST", "/volumes/prune")
+    report = api.ok("POST", "/volumes/prune")
     assert report == {"VolumesDeleted": [free], "SpaceReclaimed": 5000}
     assert not place.exists()
-    assert prune(v1_44) == []
-    assert prune(v1_44, all=["true"]) == [named]
-    assert [each["Name"] for each in v1_44.ok("GET", "/volumes")["Volumes"]] == sorted([used, "elsewhere"])
-    events = v1_44(
-        "GET", "/events", since="1", until=str(time.time()), filters={"event": ["prune"], "type": ["volume"]}
-    )
+    assert prune(api) == []
+    assert prune(api, all=["true"]) == [named]
+    assert [each["Name"] for each in api.ok("GET", "/volumes")["Volumes"]] == sorted([used, "elsewhere"])
+    events = api("GET", "/events", since="1", until=str(time.time()), filters={"event": ["prune"], "type": ["volume"]})
     assert [json.loads(line)["Actor"]["Attributes"] for line in events.body.splitlines()][-3:] == [
         {"reclaimed": "5000"},
         {"reclaimed": "0"},
@@ -54,20 +52,20 @@ def test_a_prune_spares_names(v1_44: Api) -> None:
     ]
 
 
-def test_a_prune_of_an_older_client_takes_names_too(v1_44: Api) -> None:
-    both = sorted([make(v1_44), make(v1_44, "named")])
-    assert prune(v1_44.at("1.41")) == both
+def test_a_prune_of_an_older_client_takes_names_too(api: Api) -> None:
+    both = sorted([make(api), make(api, "named")])
+    assert prune(api.at("1.41")) == both
 
 
 @pytest.mark.promise("1.29/volumes.prune.query.filters.label", "1.29/volumes.prune.query.filters.label!")
-def test_a_prune_by_labels(v1_44: Api) -> None:
-    gold, silver = (make(v1_44, Labels={"tier": tier}) for tier in ("gold", "silver"))
-    bare = make(v1_44)
-    assert prune(v1_44, label=["tier=gold"]) == [gold]
-    assert prune(v1_44, **{"label!": ["tier"]}) == [bare]
-    assert prune(v1_44, label=["tier"]) == [silver]
+def test_a_prune_by_labels(api: Api) -> None:
+    gold, silver = (make(api, Labels={"tier": tier}) for tier in ("gold", "silver"))
+    bare = make(api)
+    assert prune(api, label=["tier=gold"]) == [gold]
+    assert prune(api, **{"label!": ["tier"]}) == [bare]
+    assert prune(api, label=["tier"]) == [silver]
     for wrong in ({"until": ["1h"]}, {"colour": ["red"]}, {"all": ["maybe"]}, {"all": ["0", "1"]}):
-        assert v1_44("POST", "/volumes/prune", filters=wrong).status == 400, wrong
+        assert api("POST", "/volumes/prune", filters=wrong).status == 400, wrong
 
 
 @pytest.mark.promise(
@@ -77,42 +75,42 @@ def test_a_prune_by_labels(v1_44: Api) -> None:
     "1.25/volumes.remove.query.force",
     "1.31/volumes.inspect.response.CreatedAt",
 )
-def test_what_is_reported_of_a_volume(v1_44: Api) -> None:
+def test_what_is_reported_of_a_volume(api: Api) -> None:
     options = {"type": "tmpfs", "device": "tmpfs"}
-    make(v1_44, "ram", DriverOpts=options, Labels={"tier": "gold"})
-    anonymous = make(v1_44)
-    ram = v1_44.ok("GET", "/volumes/ram")
+    make(api, "ram", DriverOpts=options, Labels={"tier": "gold"})
+    anonymous = make(api)
+    ram = api.ok("GET", "/volumes/ram")
     assert (ram["Options"], ram["Labels"], "UsageData" in ram) == (options, {"tier": "gold"}, False)
     assert ram["CreatedAt"].startswith(time.strftime("%Y-%m-%dT", time.gmtime()))
     for wanted, names in (("tier", ["ram"]), ("tier=gold", ["ram"]), ("tier=x", []), (ANONYMOUS, [anonymous])):
-        listed = v1_44.ok("GET", "/volumes", filters={"label": [wanted]})["Volumes"]
+        listed = api.ok("GET", "/volumes", filters={"label": [wanted]})["Volumes"]
         assert [each["Name"] for each in listed] == names
-    assert v1_44("DELETE", "/volumes/nosuch").status == 404
-    assert v1_44("DELETE", "/volumes/nosuch", force=1).status == 204
+    assert api("DELETE", "/volumes/nosuch").status == 404
+    assert api("DELETE", "/volumes/nosuch", force=1).status == 204
 
 
-def test_the_label_of_anonymous_volumes(v1_44: Api) -> None:
+def test_the_label_of_anonymous_volumes(api: Api) -> None:
     """Also of those that a container brings; clients from before the label do not see it."""
-    container = v1_44.create("", Volumes={"/data": {}})
-    name = v1_44.inspect(container)["Mounts"][0]["Name"]
-    old = v1_44.at("1.24")
-    assert v1_44.ok("GET", f"/volumes/{name}")["Labels"] == {ANONYMOUS: ""}
+    container = api.create("", Volumes={"/data": {}})
+    name = api.inspect(container)["Mounts"][0]["Name"]
+    old = api.at("1.24")
+    assert api.ok("GET", f"/volumes/{name}")["Labels"] == {ANONYMOUS: ""}
     assert old.ok("GET", f"/volumes/{name}")["Labels"] is None
     assert [each["Labels"] for each in old.ok("GET", "/volumes")["Volumes"]] == [None]
     assert old.ok("POST", "/volumes/create", {})["Labels"] is None
 
 
-def test_volumes_of_a_cluster_are_refused_by_name(v1_44: Api) -> None:
+def test_volumes_of_a_cluster_are_refused_by_name(api: Api) -> None:
     body = {"Name": "far", "ClusterVolumeSpec": {"Group": "fast"}}
-    refused = v1_44("POST", "/volumes/create", body)
+    refused = api("POST", "/volumes/create", body)
     assert (refused.status, refused.message) == (501, "ClusterVolumeSpec is not supported by this engine")
-    assert v1_44.at("1.41")("POST", "/volumes/create", body).status == 201  # to older clients it means nothing
-    update = v1_44("PUT", "/volumes/far", {"Spec": {"Availability": "drain"}}, version=1)
+    assert api.at("1.41")("POST", "/volumes/create", body).status == 201  # to older clients it means nothing
+    update = api("PUT", "/volumes/far", {"Spec": {"Availability": "drain"}}, version=1)
     assert (update.status, "cluster volumes are not supported" in update.message) == (501, True)
 
 
-def test_the_docker_cli(v1_44: Api, tmp_path: Path) -> None:
-    cli = Cli(v1_44, tmp_path)
+def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
+    cli = Cli(api, tmp_path)
     anonymous = cli("volume", "create").strip()
     cli("volume", "create", "--label", "tier=gold", "-o", "type=tmpfs", "-o", "device=tmpfs", "ram")
     cli("volume", "create", "named")
@@ -125,19 +123,19 @@ def test_the_docker_cli(v1_44: Api, tmp_path: Path) -> None:
     assert cli("volume", "ls", "-q") == ""
 
 
-def test_a_volume_has_the_images_files_for_whoever_looks_first(v1_44: Api) -> None:
+def test_a_volume_has_the_images_files_for_whoever_looks_first(api: Api) -> None:
     """dockerd fills volumes when it creates a container, so the container that brought the volume need never run."""
-    data = v1_44.create("data", "true", host={"Binds": ["filled:/etc"]})
-    assert "passwd" in v1_44.output("ls", "/etc/../x", host={"Binds": ["filled:/x"]}).split()
-    v1_44.create("late", "true", host={"Binds": ["left:/etc"]})
-    v1_44.ok("DELETE", "/containers/late")
-    assert "passwd" in v1_44.output("ls", "/x", host={"Binds": ["left:/x"]}).split()
-    assert "passwd" in v1_44.output("ls", "/etc", host={"VolumesFrom": [data]}).split()
+    data = api.create("data", "true", host={"Binds": ["filled:/etc"]})
+    assert "passwd" in api.output("ls", "/etc/../x", host={"Binds": ["filled:/x"]}).split()
+    api.create("late", "true", host={"Binds": ["left:/etc"]})
+    api.ok("DELETE", "/containers/late")
+    assert "passwd" in api.output("ls", "/x", host={"Binds": ["left:/x"]}).split()
+    assert "passwd" in api.output("ls", "/etc", host={"VolumesFrom": [data]}).split()
 
 
-def test_a_volume_over_a_file_is_refused_unless_another_mount_hides_the_file(v1_44: Api) -> None:
+def test_a_volume_over_a_file_is_refused_unless_another_mount_hides_the_file(api: Api) -> None:
     host: dict[str, Any] = {"Binds": ["data:/etc/passwd"]}
-    refused = v1_44("POST", "/containers/create", {"Image": "busybox", "HostConfig": host})
+    refused = api("POST", "/containers/create", {"Image": "busybox", "HostConfig": host})
     assert (refused.status, refused.message) == (400, "cannot mount volume over existing file, file exists /etc/passwd")
-    assert v1_44("GET", "/volumes/data").status == 404
-    assert v1_44.output("stat", "-c", "%F", "/etc/passwd", host=host | {"Tmpfs": {"/etc": ""}}) == "directory\n"
+    assert api("GET", "/volumes/data").status == 404
+    assert api.output("stat", "-c", "%F", "/etc/passwd", host=host | {"Tmpfs": {"/etc": ""}}) == "directory\n"
