@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.differential import compare, scenario
+from tests.differential import accepted, compare, scenario
 from tests.differential.engines import FIRST, NEWEST, TODAY
 from tests.differential.run import play_all
 
@@ -29,7 +29,8 @@ def main(argv: list[str]) -> int:
         theirs, ours = (play_all(chosen, engine) for engine in engines)
         for each in chosen:
             left, right = theirs[each.id].result(), ours[each.id].result()
-            verdict = compare.judge(each.steps, right, left, each.known, common)
+            changed = accepted.changed(each, right, age.scenarios)
+            verdict = compare.judge(each.steps, right, left, each.known, common, changed=changed)
             owed += len(verdict.open)
             if verdict.bugs or verdict.stale or verbose:
                 bad += bool(verdict.bugs or verdict.stale)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from tests.differential import normalize
@@ -31,6 +32,8 @@ class Difference:
     dockerd: str
     path: Path = field(default=(), compare=False, repr=False)
     """The JSON values that contain the difference, outermost first: (key, shoald's, dockerd's)."""
+    commands: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    """Of a generated sequence, up to the one that differed."""
 
     def __str__(self) -> str:
         if "\n" in self.shoald + self.dockerd:
@@ -53,15 +56,25 @@ def judge(
     dockerd: Sequence[Outcome],
     known: Sequence[Known],
     everywhere: Sequence[Known] = (),
+    *,
+    changed: Collection[str],
 ) -> Verdict:
-    """Compare two transcripts step by step."""
+    """Compare two transcripts step by step. `changed`: places at which shoald does not show the recorded value."""
+
+    def accepts(entry: Known, found: Difference) -> bool:
+        if not entry.covers(found.place):
+            return False
+        if entry.shoald:
+            return re.fullmatch(entry.shoald, found.shoald, re.DOTALL) is not None
+        return not any(f"{place}/".startswith(f"{found.place}/") for place in changed)
+
     found = [
         difference
         for number, (step, ours, theirs) in enumerate(zip(steps, shoald, dockerd, strict=True), 1)
         if step.compared
         for difference in differences(number, ours, theirs)
     ]
-    bugs = [each for each in found if not any(one.covers(each.place) for one in (*known, *everywhere))]
+    bugs = [each for each in found if not any(accepts(one, each) for one in (*known, *everywhere))]
     shown = [one for one in known if any(one.covers(each.place) for each in found)]
     return Verdict(
         bugs=tuple(bugs),

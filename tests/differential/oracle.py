@@ -6,11 +6,12 @@ they don't, the real dockerd has the last word.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 
-from tests.differential import compare, recorded, scenario
+from tests.differential import accepted, compare, recorded, scenario
 from tests.differential.compare import Outcome, Verdict
 from tests.differential.engines import Age, Engines
 from tests.differential.run import Engine, play, play_all
@@ -55,7 +56,11 @@ class Oracle:
         return verdict
 
     def _compare(self, scenario: Scenario, ours: list[Outcome]) -> Verdict:
-        return compare.judge(scenario.steps, ours, self._known[scenario.id], scenario.known, self._common)
+        if os.environ.get("SHOAL_ACCEPT"):
+            accepted.record(scenario, ours, self._age.scenarios)
+        changed = accepted.changed(scenario, ours, self._age.scenarios)
+        theirs = self._known[scenario.id]
+        return compare.judge(scenario.steps, ours, theirs, scenario.known, self._common, changed=changed)
 
     def _ask(self, scenario: Scenario) -> list[Outcome]:
         """What the real dockerd says now, once it has played all others."""

@@ -50,6 +50,9 @@ class Known:
     place: str
     reason: str
     kind: Kind = Kind.KNOWN_DIFFERENCES
+    shoald: str = ""
+    """A regular expression for shoald's value, if that varies. Without one, the value must be the recorded one
+    (`accepted.py`)."""
 
     def covers(self, place: str) -> bool:
         """Whether this place is it: `*` is anything within one word or key, `**` anything at all."""
@@ -125,11 +128,14 @@ def everywhere(directory: Path = DIRECTORY) -> tuple[Known, ...]:
     """Differences that are meant in every scenario."""
     path = directory / EVERYWHERE
     lines = path.read_text().splitlines() if path.exists() else []
-    return tuple(
+    found = tuple(
         _known(line, Kind.CHANCE, f"{path.name}:{number}")
         for number, line in enumerate(lines, 1)
         if line.strip() and not line.startswith("#")
     )
+    if lacking := [each.place for each in found if not each.shoald]:
+        raise BadScenario(f"{path.name}: no pattern for shoald's value at {', '.join(lacking)}")
+    return found
 
 
 def _drafts(path: Path) -> list[_Draft]:
@@ -176,5 +182,8 @@ def _take(draft: _Draft, line: str, where: str) -> None:
 def _known(text: str, kind: Kind, where: str) -> Known:
     place, separator, reason = text.partition(" -- ")
     if not separator or not reason.strip():
-        raise BadScenario(f"{where}: a known difference is `place -- reason`")
-    return Known(place.strip(), reason.strip(), kind)
+        raise BadScenario(f"{where}: a known difference is `place -- reason` or `place = pattern -- reason`")
+    place, _, pattern = place.strip().partition(" = ")
+    if pattern and re.fullmatch(pattern, "'any value'", re.DOTALL):
+        raise BadScenario(f"{where}: the pattern accepts any value")
+    return Known(place, reason.strip(), kind, pattern)

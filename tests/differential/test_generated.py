@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 from tests.differential.conftest import RUN
-from tests.differential.engines import TODAY, arena
+from tests.differential.engines import NEWEST, TODAY, arena, latest
 from tests.differential.generator.generate import generate
-from tests.differential.generator.runner import duel, read_help
+from tests.differential.generator.known_differences.examples import examples
+from tests.differential.generator.runner import duel, read_help, unused
 
 SEEDS = range(1, 17)
 SECONDS = 70
@@ -27,4 +30,17 @@ def test_sequences_of_fixed_seeds() -> None:
             sequence = generate(seed, help)
             if differences := both.play(sequence):
                 found.append("\n".join([f"seed {seed}", *map(str, (*sequence, *differences))]))
+    assert not found, "\n\n".join(found)
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(1800)
+def test_the_examples_show_only_accepted_differences() -> None:
+    """Prints the entries that no example needed: races, and differences from dockerd 26 alone."""
+    if latest() is not NEWEST:
+        pytest.skip("there is no dockerd 28 to compare with: script/bootstrap --test --newest")
+    with arena(f"{RUN}-gen", NEWEST) as engines:
+        both = duel(*engines)
+        found = ["\n".join(map(str, (*each, *differences))) for each in examples() if (differences := both.play(each))]
+    print(*unused(both.used), sep="\n")
     assert not found, "\n\n".join(found)

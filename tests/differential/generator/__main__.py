@@ -22,9 +22,12 @@ from pathlib import Path
 from tests.differential.compare import Difference
 from tests.differential.engines import arena, latest
 from tests.differential.generator.generate import KINDS, generate
-from tests.differential.generator.runner import Runner, duel, kind, read_help
+from tests.differential.generator.runner import Runner, duel, kind, read_help, unused
 from tests.differential.generator.sequence import Sequence as Drawn
 from tests.differential.generator.shrink import cut
+
+LONG = 1000
+"""A search of so many sequences also lists the accepted differences that it never met."""
 
 
 def main(argv: list[str]) -> int:
@@ -89,6 +92,8 @@ class Search:
         seed = int(self._chosen.seed)
         clean = longest(range(seed, seed + self._played), self._differed)
         print(f"longest range without a difference: {len(clean)} sequences from seed {clean.start}")
+        if self._played >= LONG:
+            print(*unused({entry for pair in self._pairs for entry in pair.used}), sep="\n")
         for name, times in self._seen.most_common():
             print(f"{times:4} {name}")
         return bool(self._seen)

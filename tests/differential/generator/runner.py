@@ -9,7 +9,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from http.client import RemoteDisconnected
 from urllib.parse import quote
 
@@ -20,14 +20,14 @@ from tests.differential.compare import Difference, Outcome
 from tests.differential.generator.flags import flags
 from tests.differential.generator.generate import ASKED, Help
 from tests.differential.generator.known_differences.commands import (
-    AFTER_COPY,
-    SWAP_SET_FREE,
+    KNOWN_DIFFERENCES,
     after_failed_commits,
     after_failed_starts,
     meant,
     same_words,
     with_health_checks,
 )
+from tests.differential.generator.known_differences.conditions import REFUSED
 from tests.differential.generator.known_differences.entry import KnownDifference
 from tests.differential.generator.known_differences.requests import REQUESTED
 from tests.differential.generator.requests import Request
@@ -73,6 +73,8 @@ class Runner:
     dockerd: Engine
     shoald: Engine
     surveyors: dict[Engine, Surveyor]
+    used: set[KnownDifference] = field(default_factory=set)
+    """The entries that have accepted a difference."""
 
     def play(self, sequence: Sequence) -> list[Difference]:
         """What is not meant, with places that begin with a command's name or `end`; each shows every time, for
@@ -87,8 +89,7 @@ class Runner:
         """As `play`, with what differed by chance."""
         with ThreadPoolExecutor(2) as pool:
             theirs, ours = pool.map(lambda engine: self._run(sequence, engine), (self.dockerd, self.shoald))
-        names = [name for command in sequence for name in (_name(command), "in vain")]
-        return list(_differences([*names, "end", "left"], ours, theirs, _also_meant(sequence, theirs[::2])))
+        return compared(sequence, ours, theirs, self.used)
 
     def _run(self, sequence: Sequence, engine: Engine) -> list[Outcome]:
         directory = engine.scratch / TAG
@@ -143,17 +144,12 @@ class Runner:
 def _also_meant(sequence: Sequence, outcomes: list[Outcome]) -> tuple[KnownDifference, ...]:
     """The entries that count only for sequences with certain commands. `outcomes`: dockerd's, for each command."""
     requested = any(isinstance(command, Request) for command in sequence)
-    names = [_name(command) for command in sequence]
-    after_copy = "cp" in names and "commit" in names[names.index("cp") :]
-    set_free = any(_name(command) == "update" and ("--memory-swap", "-1") in command.flags for command in sequence)
     failed = [command for command, outcome in zip(sequence, outcomes, strict=False) if _refused(outcome)]
     starts = sum(_starts(command) for command in failed)
     commits = sum(_name(command) == "commit" or command.verb[-1].startswith("/commit") for command in failed)
     checks = set(_health_checks(sequence))
     lists = (
         (requested, REQUESTED),
-        (after_copy, AFTER_COPY),
-        (set_free, SWAP_SET_FREE),
         (starts, after_failed_starts(starts)),
         (commits, after_failed_commits(commits)),
         (checks, with_health_checks(checks)),
@@ -245,13 +241,38 @@ def duel(dockerd: Engine, shoald: Engine) -> Runner:
     return Runner(dockerd, shoald, surveyors)
 
 
+def unused(used: set[KnownDifference]) -> list[str]:
+    """The entries that accepted nothing, for a report. After a long search, they may no longer apply."""
+    return [f"unused: {each.reason} ({each.shoald})" for each in (*KNOWN_DIFFERENCES, *REQUESTED) if each not in used]
+
+
+def compared(
+    sequence: Sequence, ours: list[Outcome], theirs: list[Outcome], used: set[KnownDifference] | None = None
+) -> list[Difference]:
+    """What is not accepted. The outcomes are those of `Runner._run`. The entries that apply are added to `used`."""
+    steps: list[tuple[str, tuple[str, ...]]] = []
+    commands: tuple[str, ...] = ()
+    for command, outcome in zip(sequence, theirs[::2], strict=False):
+        text = " ".join((*command.verb, command.body) if isinstance(command, Request) else command.words)
+        commands += (f"{text} {REFUSED}" if _refused(outcome) else text,)
+        steps += [(_name(command), commands), ("in vain", commands)]
+    steps += [("end", (*commands, "")), ("left", (*commands, ""))]
+    return list(_differences(steps, ours, theirs, _also_meant(sequence, theirs[::2]), set() if used is None else used))
+
+
 def _differences(
-    names: Iterable[str], ours: list[Outcome], theirs: list[Outcome], more: tuple[KnownDifference, ...]
+    steps: Iterable[tuple[str, tuple[str, ...]]],
+    ours: list[Outcome],
+    theirs: list[Outcome],
+    more: tuple[KnownDifference, ...],
+    used: set[KnownDifference],
 ) -> Iterator[Difference]:
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
-    for name, left, right in zip(names, ours, theirs, strict=True):
-        found = [replace(each, place=name + each.place[1:]) for each in compare.differences(0, left, right)]
+    for (name, commands), left, right in zip(steps, ours, theirs, strict=True):
+        found = compare.differences(0, left, right)
+        found = [replace(each, place=name + each.place[1:], commands=commands) for each in found]
         known = {each: meant(each, more) for each in found}
+        used.update(filter(None, known.values()))
         if any(each is not None and each.ends for each in known.values()):
             return
         new = [each for each, entry in known.items() if entry is None and not same_words(each)]

@@ -10,11 +10,14 @@ import json
 
 import pytest
 
-from tests.differential.compare import Outcome
+from tests.differential.compare import Difference, Outcome
 from tests.differential.generator import runner
+from tests.differential.generator.known_differences.conditions import earlier
+from tests.differential.generator.known_differences.entry import EXACT, KnownDifference
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command
 from tests.differential.generator.swarm import runner as swarm_duel
+from tests.differential.generator.swarm.known_differences.divergences import GOES_ON, follows
 from tests.differential.generator.swarm.known_differences.values import meant as swarm_meant
 
 OK, REFUSED = Outcome(0, "", ""), Outcome(125, "", "docker: Error response from daemon: no.\n")
@@ -30,8 +33,13 @@ def outcome(value):
 
 
 def reported(ours, theirs, step="end", after=()):
-    sequence, outcomes = tuple(command for command, _ in after), [each for _, each in after]
-    return list(runner._differences([step], [outcome(ours)], [outcome(theirs)], runner._also_meant(sequence, outcomes)))
+    """What differs at the end, or in the output of the command `step`, after commands with the same outcomes."""
+    sequence = tuple(command for command, _ in after)
+    before = [each for _, said in after for each in (said, OK)]
+    if step == "end":
+        return runner.compared(sequence, *([*before, outcome(each), OK] for each in (ours, theirs)))
+    played = ([*before, outcome(each), OK, OK, OK] for each in (ours, theirs))
+    return runner.compared((*sequence, Command((step,))), *played)
 
 
 def check(shape, dockerd, accepted, faults, **context):
@@ -156,10 +164,91 @@ def test_port_bindings_that_are_wrong_or_lost():
     check(shape, {"80-81/tcp": bound}, {"80/tcp": bound, "81/tcp": bound}, [{"80/tcp": bound}], after=[REQUEST])
 
 
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"when": earlier("x")},
+        {"shoald": "'1'", "when": earlier("x")},
+        {"shoald": "(?!.*x).*", "dockerd": "'1'", "when": earlier("x")},
+        {"shoald": "'1.*'", "dockerd": "'2'", "when": EXACT},
+        {"shoald": "'1'", "dockerd": "'2'", "when": EXACT, "ends": True},
+        {"shoald": "'1'", "dockerd": "'2'"},
+    ],
+)
+def test_an_entry_that_checks_too_little_cannot_be_made(arguments):
+    with pytest.raises((ValueError, TypeError), match=r"some reason|when"):
+        KnownDifference("place", "some reason", **arguments)
+
+
+@pytest.mark.parametrize(
+    ("error", "invalid", "valid"),
+    [
+        ("invalid hostname format: h", f"run --hostname {'h' * 65}", f"run --hostname {'h' * 64}"),
+        ("Range of blkio weight is from 10 to 1000", "run --blkio-weight 9", "run --blkio-weight 500"),
+        ("Invalid port specification: '0/tcp'", "run --expose 0", "run --expose 80"),
+        ("Requested CPUs are not available", "run --cpuset-cpus 7", "run --cpuset-cpus 0"),
+        ("Duplicate mount point: /d", "run --tmpfs /d -v v:/d", "run -v v:/d"),
+        ("too small for a gateway", "network create --subnet 10.0.0.0/31", "network create --subnet 10.0.0.0/29"),
+        ("network gen-x not found", "network connect $N-x $N-c", "network create $N-x ; network connect $N-x $N-c"),
+    ],
+)
+def test_a_refusal_of_valid_input(error, invalid, valid):
+    def differences(commands):
+        sequence = tuple(Command(tuple(each.split())) for each in commands.split(" ; "))
+        refusal = Outcome(1, "", f"Error response from daemon: {error}\n")
+        accepted = [OK] * (2 * len(sequence) + 2)
+        return runner.compared(sequence, [*accepted[:-4], refusal, OK, OK, OK], accepted)
+
+    assert not differences(invalid)
+    assert differences(valid)
+
+
+def test_crun_fails_for_another_reason_than_runc():
+    def shape(error):
+        return {"containers": {"/c": {"State": {"Error": error}}}}
+
+    runc = "failed to create task for container: failed to create shim task: OCI runtime create failed: "
+    crun = "OCI runtime create failed: {}".format
+    check(shape, f"{runc}permission denied", crun("open: permission denied"), [crun("mount: invalid argument")])
+
+
+def test_a_mac_address_that_is_missing_or_not_the_requested_one():
+    def shape(address):
+        return container("running", NetworkSettings={"Networks": {"n": {"EndpointID": "1", "MacAddress": address}}})
+
+    check(shape, "92:d0:c6:0a:29:33", "02:42:ac:11:00:02", [""])
+    asking = (Command(("run",), (("--mac-address", "92:d0:c6:0a:29:33"),)), OK)
+    assert reported(shape("02:42:ac:11:00:02"), shape("92:d0:c6:0a:29:33"), after=[asking])
+
+
+def test_a_list_that_disagrees_with_the_inspection():
+    def shape(aliases):
+        listed, inspected = ({"NetworkSettings": {"Networks": {"n": {"Aliases": each}}}} for each in (aliases, ["x"]))
+        return container("running", **inspected) | {"rows": {"/c": listed}}
+
+    check(shape, None, ["x"], [["x", "y"]])
+
+
+def test_a_command_on_one_service_excuses_nothing_in_another():
+    found = Difference("end.json/tasks/gen1-w1.1/0/State", "'running'", "'shutdown'")
+    assert swarm_meant(found, "docker service update --update-order start-first $N-w1")
+    assert not swarm_meant(found, "docker service update --update-order start-first $N-w0")
+
+
+def test_a_divergence_excuses_no_wrong_container_of_the_same_template():
+    def swarm(user):
+        task = {"ServiceID": "s", "Status": {"State": "running"}, "Spec": {"ContainerSpec": {"User": user}}}
+        return [{"ID": "s", "Spec": {"Name": "gen1-w0"}}], [task]
+
+    found = Difference("end.json/containers/gen1-w0.1/Config/User", "''", "'app'")
+    assert follows(found, "gen1-w0", GOES_ON, swarm(""), swarm("app"))
+    assert not follows(found, "gen1-w0", GOES_ON, swarm("app"), swarm("app"))
+
+
 def reported_in_swarm(ours, theirs):
     found = swarm_duel._between("end", outcome(ours), outcome(theirs))
     assert found
-    return [each for each in found if not swarm_meant(each, "docker service update --network-add n web")]
+    return [each for each in found if not swarm_meant(each, "docker service update --network-add n $N-w0")]
 
 
 def test_a_service_name_that_does_not_resolve():
@@ -172,7 +261,7 @@ def test_a_service_name_that_does_not_resolve():
 
 def test_a_task_on_the_wrong_network():
     def shape(*networks):
-        return {"tasks": {"web.1": [{"networks": networks}]}}
+        return {"tasks": {"gen1-w0.1": [{"networks": networks}]}}
 
     assert not reported_in_swarm(shape("b", "a"), shape("a", "b"))
     assert reported_in_swarm(shape("a", "c"), shape("a", "b"))

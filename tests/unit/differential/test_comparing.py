@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential import compare, normalize, scenario
+from tests.differential import accepted, compare, normalize, scenario
 from tests.differential.compare import Outcome
 from tests.differential.scenario import BadScenario, Kind, Known, Step
 
@@ -76,11 +76,26 @@ def test_known_differences_are_reported_from_bugs() -> None:
         Known("9.out", "gone"),
         Known("9.err", "now and then", Kind.CHANCE),
     ]
-    verdict = compare.judge(steps, ours, theirs, known)
+    verdict = compare.judge(steps, ours, theirs, known, changed=())
     assert [each.place for each in verdict.bugs] == ["1.json/b/c"]
     assert [each.reason for each in verdict.open] == ["open"]
     assert [each.reason for each in verdict.stale] == ["gone"]
-    assert compare.judge(steps, ours, theirs, known, [Known("**/b/*", "everywhere")]).bugs == ()
+    assert compare.judge(steps, ours, theirs, known, [Known("**/b/*", "everywhere", shoald="1")], changed=()).bugs == ()
+
+
+def test_an_accepted_difference_holds_only_for_its_value(tmp_path: Path) -> None:
+    (tmp_path / "noun.txt").write_text("=== one\n$ x\n~ 1.json/a -- because\n~ 1.json/b = [12] -- it varies\n")
+    (one,) = scenario.load(tmp_path)
+
+    def bugs(text: str) -> list[str]:
+        ours, theirs = [outcome(text)], [outcome('{"a": [], "b": 0}')]
+        changed = accepted.changed(one, ours, tmp_path)
+        return [each.place for each in compare.judge(one.steps, ours, theirs, one.known, changed=changed).bugs]
+
+    assert bugs('{"a": ["x"], "b": 1}') == ["1.json/a"]
+    accepted.record(one, [outcome('{"a": ["x"], "b": 1}')], tmp_path)
+    assert bugs('{"a": ["x"], "b": 2}') == []
+    assert bugs('{"a": ["y"], "b": 3}') == bugs("{}") == ["1.json/a", "1.json/b"]
 
 
 @pytest.mark.parametrize(
@@ -118,6 +133,7 @@ def test_a_file_is_read(tmp_path: Path) -> None:
         "=== one\n",
         "=== one\n$ x\n=== one\n$ x\n",
         "=== one\n$ x\n~ 1.out\n",
+        "=== one\n$ x\n~ 1.out = .* -- anything\n",
         "=== one\n$ x \\\n",
     ],
 )

@@ -29,7 +29,7 @@ def _renumbered(scenario: Scenario, tag: str) -> Scenario:
 def test_a_record_is_the_same_as_what_was_recorded() -> None:
     recorded.save("1.44", {LIST.id: OUTCOMES}, [LIST])
     (known,) = recorded.load("1.44", [LIST]).values()
-    assert not compare.judge(LIST.steps, OUTCOMES, known, ()).bugs
+    assert not compare.judge(LIST.steps, OUTCOMES, known, (), changed=()).bugs
 
 
 def test_a_new_scenario_changes_the_tags_of_others_and_not_their_records() -> None:

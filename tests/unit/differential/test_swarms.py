@@ -68,15 +68,17 @@ def test_only_failures_alone_are_a_slot_that_begins_again() -> None:
     failed = "{'Err': 'no such group', 'Message': 'starting', 'State': 'failed', 'ports': {}, 'wanted': 'shutdown'}"
     runs = "{'Err': None, 'Message': 'started', 'State': 'running', 'ports': {}, 'wanted': 'running'}"
     place = "end.json/tasks/gen1-w0.1"
-    assert meant(Difference(place, f"[{failed}, {failed}, {failed}]", f"[{failed}, {failed}]"))
-    assert not meant(Difference(place, f"[{failed}, {failed}]", f"[{failed}, {runs}]"))
-    assert not meant(Difference(place, f"[{failed}, {runs}]", f"[{failed}]"))
+    longer, scale = Difference(place, f"[{failed}, {failed}, {failed}]", f"[{failed}, {failed}]"), "service scale $N-w0"
+    assert meant(longer, scale)
+    assert not meant(longer)
+    assert not meant(Difference(place, f"[{failed}, {failed}]", f"[{failed}, {runs}]"), scale)
+    assert not meant(Difference(place, f"[{failed}, {runs}]", f"[{failed}]"), scale)
 
 
 def test_start_first_alone_leaves_an_old_task_where_dockerd_has_none() -> None:
     found = Difference("end.json/tasks/gen1-w0.1/0/State", "'running'", "'shutdown'")
-    assert meant(found, "docker service update --update-order start-first gen1-w0")
-    assert not meant(found, "docker service update --force gen1-w0")
+    assert meant(found, "docker service update --update-order start-first $N-w0")
+    assert not meant(found, "docker service update --force $N-w0")
 
 
 def test_a_new_constraint_alone_makes_dockerd_stop_tasks_that_shoal_keeps() -> None:

@@ -60,7 +60,7 @@ class Search:
 
     def play(self, both: Runner, seed: int) -> None:
         """One sequence; prints what no other has shown."""
-        sequence, tag = generate(seed), f"gen{seed}"
+        sequence, tag = generate(seed), _tag(seed)
         try:
             found = {kind(each): each for each in both.play(sequence, tag)}
             with self._lock:
@@ -74,12 +74,17 @@ class Search:
 
     def _tell(self, both: Runner, seed: int, sequence: Sequence, new: dict[str, Difference]) -> None:
         def shows(part: Sequence) -> bool:
-            return any(kind(each) in new for each in both.once(part, f"gen{seed}"))
+            return any(kind(each) in new for each in both.once(part, _tag(seed)))
 
         if self._chosen.cut:
             sequence = cut(sequence, shows)
         lines = [f"\n=== seed {seed}", *(f"$ {command}" for command in sequence), *map(str, new.values())]
         print("\n".join(lines), flush=True)
+
+
+def _tag(seed: int) -> str:
+    """Objects are found by this prefix, so no tag may begin with another."""
+    return f"gen{seed:06}"
 
 
 def main(argv: list[str]) -> int:

@@ -18,7 +18,6 @@ from tests.differential import compare
 from tests.differential.compare import Difference, Outcome
 from tests.differential.engines import NEWEST
 from tests.differential.generator import sequence as drawn
-from tests.differential.generator.known_differences.commands import KnownDifference
 from tests.differential.generator.runner import SHORT_LIVED, TRIES, every_time
 from tests.differential.generator.swarm import settling
 from tests.differential.generator.swarm.draw import alone
@@ -83,7 +82,7 @@ class Runner:
             if _ACCIDENT not in theirs[-1].outcome.out:
                 break
         names = [" ".join(command.verb[:2]) for command in sequence]
-        told = "\n".join(map(str, sequence))
+        told = [" ".join(str(command).splitlines()) for command in sequence]
         return list(_differences([*names, "end"], ours, theirs, told))
 
     def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[Played]:
@@ -128,13 +127,14 @@ class Runner:
         return played
 
 
-def _differences(names: list[str], ours: list[Played], theirs: list[Played], sequence: str) -> Iterator[Difference]:
+def _differences(names: list[str], ours: list[Played], theirs: list[Played], told: list[str]) -> Iterator[Difference]:
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
-    parted: list[tuple[str, KnownDifference]] = []
-    for name, left, right in zip(names, ours, theirs, strict=True):
+    parted: list[tuple[str, divergences.Consequences]] = []
+    for count, (name, left, right) in enumerate(zip(names, ours, theirs, strict=True), 1):
+        sequence, now = "\n".join(told[:count]), (left.around[1], right.around[1])
         found = _between(name, left.outcome, right.outcome)
-        found = [each for each in found if not any(divergences.follows(each, *parting) for parting in parted)]
-        if found and _shows_what_is_meant(name, left.around[1], right.around[1], sequence):
+        found = [each for each in found if not any(divergences.follows(each, *parting, *now) for parting in parted)]
+        if found and _shows_what_is_meant(name, *now, sequence):
             continue
         parted += divergences.parted(left.around, right.around)
         parted += _going_on(left, right, sequence)
@@ -147,7 +147,7 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], seq
             return
 
 
-def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str, KnownDifference]]:
+def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str, divergences.Consequences]]:
     """The services that a command has changed while their tasks differed in listed ways."""
     found = _between("end", progress(*ours.around[0]), progress(*theirs.around[0]))
     for service in divergences.moved(ours.around, theirs.around):

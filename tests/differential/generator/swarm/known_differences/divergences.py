@@ -6,13 +6,14 @@ differences of this service alone.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from tests.differential import normalize
 from tests.differential.compare import Difference
-from tests.differential.generator.known_differences.entry import KnownDifference
 from tests.differential.generator.swarm.known_differences.values import unlisted
 from tests.differential.generator.swarm.settling import BUSY, Rows
 
@@ -59,12 +60,37 @@ class Change:
         return bool(old != new)
 
 
+_OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
+"""All but specs and the responses to changes."""
+_OF_SPECS = r"(end\.json/services|service inspect\.json)/.*"
+_FROM_TEMPLATE = re.compile(
+    r"end\.json/(containers/[^/]*/(Path|Args|Mounts|HostConfig/(?!PortBindings|NetworkMode)|"
+    r"Config/(?!Hostname|Env|Labels|ExposedPorts))|sees/[^/]*/(files|process/(?!hostname))).*"
+)
+"""What a container gets from its task's template, whichever its slot and its ports."""
+
+
+@dataclass(frozen=True)
+class Consequences:
+    """What may differ in a service after a divergence. It counts only for the service in which `seen` was true."""
+
+    reason: str
+    specs: bool = False
+    """The service's specs may differ, too."""
+
+    def covers(self, found: Difference, *, same_template: bool) -> bool:
+        """`same_template`: the service's running tasks all have one template in both swarms."""
+        if same_template and _FROM_TEMPLATE.fullmatch(found.place):
+            return False
+        return bool(re.fullmatch(_OF_TASKS, found.place) or (self.specs and re.fullmatch(_OF_SPECS, found.place)))
+
+
 @dataclass(frozen=True)
 class Divergence:
     """`seen` is given shoald's change and dockerd's. `follows` has the reason, and the places that may differ then."""
 
     seen: Callable[[Change, Change], bool]
-    follows: KnownDifference
+    follows: Consequences
 
 
 def _state(service: dict[str, Any]) -> str:
@@ -142,59 +168,44 @@ def _bare(value: Any) -> Any:
     return {key: inner for key, each in value.items() if (inner := _bare(each))}
 
 
-_OF_TASKS = r"end\.json/(tasks|containers|sees|services/[^/]*/update)/.*|.* ?(ps|ls|services|logs|inspect)\.(out|err)"
-"""All but specs and the responses to changes."""
 _STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
-GOES_ON = KnownDifference(_OF_TASKS, "a command goes on from tasks that differ on purpose")
+GOES_ON = Consequences("a command goes on from tasks that differ on purpose")
 """For a service that was `apart` before a command `moved` it."""
 DIVERGENCES = (
     Divergence(
         _same_spec_again,
-        KnownDifference(
-            rf"{_OF_TASKS}|(end\.json/services|service inspect\.json)/.*",
-            "the same spec again leaves an update as it is; dockerd forgets the version before",
-        ),
+        Consequences("the same spec again leaves an update as it is; dockerd forgets the version before", specs=True),
     ),
     Divergence(
         _failure_noticed_later,
-        KnownDifference(
-            _OF_TASKS, "a failing update ends before its next task; dockerd may begin more before it has noticed"
-        ),
+        Consequences("a failing update ends before its next task; dockerd may begin more before it has noticed"),
     ),
-    Divergence(
-        _nothing_new_in_tasks, KnownDifference(_OF_TASKS, "an update that changes nothing in a task replaces none")
-    ),
-    Divergence(
-        _mesh_alone, KnownDifference(_OF_TASKS, "tasks stay when only the routing mesh or the endpoint's mode changes")
-    ),
+    Divergence(_nothing_new_in_tasks, Consequences("an update that changes nothing in a task replaces none")),
+    Divergence(_mesh_alone, Consequences("tasks stay when only the routing mesh or the endpoint's mode changes")),
     Divergence(
         _unproven,
-        KnownDifference(_OF_TASKS, "with start-first, what serves stays until the new task has proven itself"),
+        Consequences("with start-first, what serves stays until the new task has proven itself"),
     ),
     Divergence(
         _job_without_end,
-        KnownDifference(
-            _OF_TASKS, "a job gives up after as many failures as its policy allows; dockerd goes on without end"
-        ),
+        Consequences("a job gives up after as many failures as its policy allows; dockerd goes on without end"),
     ),
     Divergence(
         _waits_for_nobody,
-        KnownDifference(
-            _OF_TASKS, "no task waits for the end of another that never had a node; dockerd's does, for a minute"
-        ),
+        Consequences("no task waits for the end of another that never had a node; dockerd's does, for a minute"),
     ),
     Divergence(
         _back_to_what_fails,
-        KnownDifference(_OF_TASKS, "a rollback of a service whose tasks have all given up is watched, too"),
+        Consequences("a rollback of a service whose tasks have all given up is watched, too"),
     ),
     Divergence(
         _ports_beside_placement,
-        KnownDifference(_OF_TASKS, "new ports are served; dockerd keeps the old tasks if their placement changes, too"),
+        Consequences("new ports are served; dockerd keeps the old tasks if their placement changes, too"),
     ),
 )
 
 
-def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> Iterator[tuple[str, KnownDifference]]:
+def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> Iterator[tuple[str, Consequences]]:
     """The names of services that a command has parted, with the entries. Of each swarm: before and after."""
     others = _changes(*theirs)
     for name, change in _changes(*ours).items():
@@ -221,9 +232,24 @@ def _names(found: Difference, service: str) -> bool:
     return bool(re.search(rf"[/.<]{re.escape(service)}\b", found.place + answers))
 
 
-def follows(found: Difference, service: str, entry: KnownDifference) -> bool:
-    """Whether the difference may follow from the parting of a service. Texts of lists may not name their services."""
-    return entry.covers(found) and (_names(found, service) or not found.place.startswith("end."))
+def follows(found: Difference, service: str, entry: Consequences, *now: Snapshot) -> bool:
+    """Whether the difference may follow from the parting of a service. Texts of lists may not name their services.
+    `now`: both swarms at present."""
+    templates = [
+        _bare(task.get("Spec"))
+        for services, tasks in now
+        for each in services
+        if each["Spec"]["Name"] == service
+        for task in tasks
+        if task["ServiceID"] == each["ID"] and task["Status"]["State"] in ("starting", "running")
+    ]
+    same = bool(templates) and all(_comparable(each) == _comparable(templates[0]) for each in templates)
+    return entry.covers(found, same_template=same) and (_names(found, service) or not found.place.startswith("end."))
+
+
+def _comparable(template: Any) -> str:
+    """Each swarm has its own IDs for networks, secrets and configs."""
+    return normalize.text(json.dumps(template, sort_keys=True))
 
 
 def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
