@@ -25,7 +25,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
     KnownDifference(
         r"end\.json/.*/GraphDriver/Data.*",
         "where an engine keeps its layers is its own affair",
-        r"'<data>/containers/<id>/\w+'|\(absent\)",
+        r"'(:?<data>/(containers|layers)/<id>/\w+)+'|\(absent\)",
         r"'(:?<data>/overlay2/<id>(-init)?/\w+)+'|'<id>'|\(absent\)",
         when=EXACT,
     ),
