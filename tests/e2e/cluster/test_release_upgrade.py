@@ -226,7 +226,7 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
 def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: MixedSwarm) -> None:
     lab, docker = mixed.lab, Today(mixed.lab.socket("m1"))
     create, sleep = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name"), ("busybox", "sleep", "1000")
-    docker.ok(*create, "trial", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *sleep)
+    docker.ok(*create, "web", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *sleep)
     docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *sleep)
     docker.ok(*create, "pinned", "--constraint", "node.hostname==w1", *sleep)
     schedule = ("--label", "shoal.schedule=*/5 * * * * *", "--restart-condition", "none", "--replicas", "0")
@@ -241,14 +241,14 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: Mixed
 
     def await_versions(*expected: int) -> None:
         def versions() -> list[int]:
-            return sorted(int(each["Spec"]["ContainerSpec"]["Env"][0][2:]) for each in running("trial"))
+            return sorted(int(each["Spec"]["ContainerSpec"]["Env"][0][2:]) for each in running("web"))
 
         until(lambda: versions() == list(expected), timeout_s=60, what=f"the versions {expected}")
 
     await_versions(1, 1, 1)
-    docker.ok("service", "update", "-d", "--env-add", "V=2", "trial")
+    docker.ok("service", "update", "-d", "--env-add", "V=2", "web")
     await_versions(1, 1, 2)
-    docker.ok("service", "update", "-d", "--label-add", "team=a", "trial")  # 0.1.0 loses the previous spec here
+    docker.ok("service", "update", "-d", "--label-add", "team=a", "web")  # 0.1.0 loses the previous spec here
     until(lambda: all(map(running, ("db", "pinned", "backup"))), timeout_s=60, what="all services")
     home, containers = running("db")[0]["NodeID"], task_containers(lab)
 
@@ -256,16 +256,16 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: Mixed
         mixed.upgrade(host)
     for host in MANAGERS:
         mixed.downgrade(host)
-    for service in ("trial", "db", "backup"):  # the old leader drops the state
+    for service in ("web", "db", "backup"):  # the old leader drops the state
         docker.ok("service", "update", "-d", "--label-add", "team=b", service)
     for host in MANAGERS:
         mixed.upgrade(host)
     assert task_containers(lab) == containers
 
     docker.ok("swarm", "update", "--dispatcher-heartbeat", "2s")
-    docker.ok("service", "scale", "-d", "trial=4", "db=0")
+    docker.ok("service", "scale", "-d", "web=4", "db=0")
     await_versions(1, 1, 1, 2)
-    docker.ok("service", "rollback", "-d", "trial")
+    docker.ok("service", "rollback", "-d", "web")
     await_versions(1, 1, 1)
     docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *sleep)
     until(lambda: len(running("crowd")) == 4, timeout_s=60, what="a crowded home node")

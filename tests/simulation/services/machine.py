@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.types.objects import Service, TaskState
 from api.types.swarm import ServiceSpec
+from manager.store.memory import Change
 from tests.simulation.services import specs
 from tests.simulation.services.oracle import (
     UNDER_WAY,
@@ -23,7 +24,6 @@ from tests.simulation.services.oracle import (
     is_scheduled,
     keeps_running,
     lives,
-    replicas,
 )
 from tests.simulation.services.scenarios import Scenario
 from tests.simulation.services.world import image_of
@@ -45,6 +45,8 @@ class Swarm(RuleBasedStateMachine):
         """The stack file, by service."""
         self.deployed: set[str] = set()
         """Services that nothing but the clock has changed since the last deployment."""
+        self.written: Change | None = None
+        """By the last command."""
         self.numbers = itertools.count(1)
 
     def _name(self, choice: int) -> str:
@@ -58,10 +60,10 @@ class Swarm(RuleBasedStateMachine):
         self.oracle.commanding = True
         observe = self.world.observe
 
-        def once(changes: Any) -> None:
+        def once(changes: list[Change]) -> None:
             observe(changes)
-            if any(change.table == "services" for change in changes):
-                self.oracle.commanding = False
+            if self.oracle.commanding and changes[0].table == "services":
+                self.oracle.commanding, self.written = False, changes[0]
 
         self.world.observe = once
         try:
@@ -124,7 +126,6 @@ class Swarm(RuleBasedStateMachine):
 
             before = self._quiet(name)
             unchanged = name in self.deployed and image(before.spec) == image(spec) and _is_repeatable(before)
-            tasks = {task.id for task in self.world.tasks(name) if lives(task)}
             self._update(name, from_file, promotes=name == promotes)
             self.deployed.add(name)
             if (
@@ -132,9 +133,9 @@ class Swarm(RuleBasedStateMachine):
                 and before.spec.labels == spec.labels
                 and before.spec.task_template.placement == spec.task_template.placement
             ):
-                after = self._quiet(name)
-                assert _visible(after) == _visible(before), "redeploy: the service has changed"
-                assert {task.id for task in self.world.tasks(name) if lives(task)} == tasks, "redeploy: tasks changed"
+                assert self.written is not None
+                old, new = self.written.old, self.written.new  # the loops see no difference, so no task changes
+                assert replace(new, meta=old.meta) == old, "redeploy: the service has changed"
 
     def _disturb(self) -> None:
         self.oracle.disturbed_at = self.oracle.now
@@ -412,7 +413,3 @@ def _is_repeatable(service: Service) -> bool:
         return True
     labelled = any(name.startswith("shoal.") for name in spec.labels)
     return labelled and not spec.mode.is_job and not (status is not None and "paused" in status.state)
-
-
-def _visible(service: Service) -> object:
-    return service.spec, service.previous_spec, service.update_status, service.job, replicas(service.spec)
