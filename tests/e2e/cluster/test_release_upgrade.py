@@ -220,11 +220,23 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
             Today(lab.socket("m1")).ok(*command)
 
 
+@pytest.fixture
+def pair(tmp_path: Path) -> Iterator[MixedSwarm]:
+    """A manager and a worker of the last release."""
+    program = unpack(RELEASES[0], tmp_path)
+    with running(f"{RUN}-pair", managers=1, workers=1) as lab:
+        found = MixedSwarm(lab, RELEASES[0], tmp_path, program)
+        for host in ("m1", "w1"):
+            found.install_release(host)
+        swarm.form(lab)
+        cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
+        yield found
+
+
 @pytest.mark.thorough
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("mixed", RELEASES[:1], indirect=True, ids=lambda release: release.commit)
-def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: MixedSwarm) -> None:
-    lab, docker = mixed.lab, Today(mixed.lab.socket("m1"))
+def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedSwarm) -> None:
+    lab, docker = pair.lab, Today(pair.lab.socket("m1"))
     create, sleep = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name"), ("busybox", "sleep", "1000")
     docker.ok(*create, "web", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *sleep)
     docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *sleep)
@@ -250,17 +262,22 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: Mixed
     await_versions(1, 1, 2)
     docker.ok("service", "update", "-d", "--label-add", "team=a", "web")  # 0.1.0 loses the previous spec here
     until(lambda: all(map(running, ("db", "pinned", "backup"))), timeout_s=60, what="all services")
-    home, containers = running("db")[0]["NodeID"], task_containers(lab)
 
-    for host in MANAGERS:
-        mixed.upgrade(host)
-    for host in MANAGERS:
-        mixed.downgrade(host)
-    for service in ("web", "db", "backup"):  # the old leader drops the state
-        docker.ok("service", "update", "-d", "--label-add", "team=b", service)
-    for host in MANAGERS:
-        mixed.upgrade(host)
-    assert task_containers(lab) == containers
+    def containers() -> set[str]:
+        return {each for host in ("m1", "w1") for each in cli(lab, host).ok("ps", "-q").split()}
+
+    def restart_manager(program: list[str]) -> None:
+        lab.stop("m1")
+        lab.start("m1", program=program)
+        await_versions(1, 1, 2)
+        for service in ("web", "db", "backup"):  # the old release drops the state with this write
+            update = ("service", "update", "-d", "--label-add", f"release={len(program)}", service)
+            until(lambda update=update: not docker.run(*update).code, timeout_s=40, what=f"an update of {service}")
+
+    home, before = running("db")[0]["NodeID"], containers()
+    for program in ([], pair.program, []):
+        restart_manager(program)
+    assert containers() == before
 
     docker.ok("swarm", "update", "--dispatcher-heartbeat", "2s")
     docker.ok("service", "scale", "-d", "web=4", "db=0")
@@ -275,6 +292,6 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(mixed: Mixed
     (pinned,) = running("pinned")  # on a worker of the old release
     lab.kill("w1")
     until(lambda: not running("pinned"), timeout_s=120, what="w1 to be down")
-    lab.start("w1", program=mixed.program)
+    lab.start("w1", program=pair.program)
     assert until(lambda: running("pinned"), timeout_s=60, what="the pinned task")[0]["Status"] == pinned["Status"]
-    assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in task_containers(lab)["w1"]
+    assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in containers()
