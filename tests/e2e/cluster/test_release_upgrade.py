@@ -287,11 +287,11 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedS
     docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *sleep)
     until(lambda: len(running("crowd")) == 4, timeout_s=60, what="a crowded home node")
     docker.ok("service", "scale", "-d", "db=1")
-    assert until(lambda: running("db"), timeout_s=60, what="the database")[0]["NodeID"] == home
+    assert until(lambda: running("db") or None, timeout_s=60, what="the database")[0]["NodeID"] == home
 
     (pinned,) = running("pinned")  # on a worker of the old release
     lab.kill("w1")
     until(lambda: not running("pinned"), timeout_s=120, what="w1 to be down")
     lab.start("w1", program=pair.program)
-    assert until(lambda: running("pinned"), timeout_s=60, what="the pinned task")[0]["Status"] == pinned["Status"]
+    assert until(lambda: running("pinned") or None, timeout_s=60, what="the pinned task")[0]["ID"] == pinned["ID"]
     assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in containers()
