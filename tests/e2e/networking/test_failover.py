@@ -118,7 +118,7 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
         lab.kill("w1")
         until(node_is(lab, "w1", "Down"), timeout_s=30, what="w1 to be down")
         late, late_pid = start_client(lab, "w2", "late")
-        until(lambda: get(lab, "w2", late, "http://db/"), timeout_s=30, what="a new task to reach the node")
+        until(lambda: bool(get(lab, "w2", late, "http://db/")), timeout_s=30, what="a new task to reach the node")
         started += loads(stack, lab, "w2", late_pid, "db")
         lab.start("w1")
         until(node_is(lab, "w1", "Ready"), timeout_s=30, what="w1 to be ready")
@@ -264,7 +264,7 @@ def test_clients_inside_the_subnet_of_an_overlay_get_responses(lab: Lab) -> None
         return lab.run("registry", sys.executable, "-I", "-c", script, source, lab.host(host).address, str(port)).stdout
 
     until(lambda: outside in seen_as(outside, "w1", 8081), timeout_s=30, what="the new task")
-    until(lambda: seen_as(outside, "w2", 8080), timeout_s=30, what="the mesh")
+    until(lambda: bool(seen_as(outside, "w2", 8080)), timeout_s=30, what="the mesh")
     for source in sources:
         assert [bool(seen_as(source, *target)) for target in (("w1", 8080), ("w1", 8081), ("w2", 8080))] == [True] * 3
     assert outside in seen_as(outside, "w1", 8080), "other clients keep their address"

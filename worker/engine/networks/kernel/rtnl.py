@@ -34,6 +34,8 @@ _GROUP_MIN = 1 << 30
 """People number their groups of links from 0."""
 _IFLA_LINK, _MACVLAN_MODE, _VLAN_ID = 5, 1, 1
 _VXLAN_ID, _VXLAN_LEARNING, _VXLAN_AGEING, _VXLAN_PROXY, _VXLAN_PORT, _VXLAN_LOCAL6 = 1, 7, 8, 11, 15, 17
+_NEVER_S = 10**9
+"""An ageing time of 0 would select the default of five minutes."""
 _BRIDGE_SNOOPING = 23
 _BRPORT_MODE, _BRPORT_LEARNING, _BRPORT_UNICAST_FLOOD = 4, 8, 9
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_FLAGS = 1, 2, 4, 8
@@ -182,7 +184,7 @@ class RouteSocket:
 
     def vxlan_learning(self, index: int, *, on: bool) -> None:
         """Set whether a VXLAN link learns the host of a MAC address from received packets. Entries never expire."""
-        data = attribute(_VXLAN_LEARNING, bytes((on,))) + _number(_VXLAN_AGEING, 0)
+        data = attribute(_VXLAN_LEARNING, bytes((on,))) + _number(_VXLAN_AGEING, _NEVER_S)
         self._request(_NEWLINK, 0, _link_header(0, index) + _link_info("vxlan", data), f"learning of link {index}")
 
     def no_snooping(self, index: int) -> None:

@@ -48,7 +48,9 @@ class Standby:
             directory: has the namespaces of the overlays.
             lock: the file that a running daemon has locked.
         """
-        self._arguments = (json.dumps([path or os.getcwd() for path in sys.path]), str(directory), str(lock))
+        search = [*(path or os.getcwd() for path in sys.path), str(Path(__file__).parents[4])]
+        self._arguments = (json.dumps(search), str(directory), str(lock))
+        self._log = directory.with_name("overlay-standby.log")
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe: tuple[int, int] | None = None
         """The shell reads from it until the kernel closes the daemon's end."""
@@ -60,15 +62,16 @@ class Standby:
         command = (sys.executable, "-I", "-S", "-c", _PROGRAM, *self._arguments)
         try:
             self._pipe = self._pipe or os.pipe()
-            self._process = subprocess.Popen(
-                ("/bin/sh", "-c", 'read line; exec "$@"', "shoald-overlay-standby", *command),
-                stdin=self._pipe[0],
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                env={"LC_ALL": "C.UTF-8"},
-                cwd="/",
-                start_new_session=True,
-            )
+            with self._log.open("ab") as errors:
+                self._process = subprocess.Popen(
+                    ("/bin/sh", "-c", 'read line; exec "$@"', "shoald-overlay-standby", *command),
+                    stdin=self._pipe[0],
+                    stdout=subprocess.DEVNULL,
+                    stderr=errors,
+                    env={"LC_ALL": "C.UTF-8"},
+                    cwd="/",
+                    start_new_session=True,
+                )
         except OSError as error:
             log.warning("failed to start the standby process of overlay networks error=%s", error)
 
