@@ -36,6 +36,8 @@ systemd-run -q -p DefaultDependencies=no -p NetworkNamespacePath=/run/netns/neig
 systemd-run -q busybox httpd -f -p 9000 -h /etc
 """
 """Another host in firewalld's default zone, and a web server on each of the two hosts."""
+RELOAD = "busctl --timeout=600 call {0} /org/fedoraproject/FirewallD1 {0} reload".format("org.fedoraproject.FirewallD1")
+"""`firewall-cmd --reload` gives up after 25 s, which is too short under emulation."""
 FETCH = "timeout 20 wget -qO- http://10.99.0.2/hostname"
 SLOW_STOP = f"trap 'sleep 8; {FETCH} >>/v/$0; exit 0' TERM; echo started >>/v/$0; while :; do sleep 1; done"
 """Needs 8 s and the network to end properly."""
@@ -184,7 +186,7 @@ def test_a_container_and_a_service_beside_firewalld(vm: VirtualMachine) -> None:
         assert (from_neighbor(vm, 8080), from_neighbor(vm, 8081), from_neighbor(vm, 9000)) == (True, True, False)
 
     check()
-    for disturbance in ("firewall-cmd --reload", "systemctl restart firewalld", "systemctl restart shoald"):
+    for disturbance in (RELOAD, "systemctl restart firewalld", "systemctl restart shoald"):
         vm.run(disturbance)
         check()
     findings = json.loads(vm.ask("shoald doctor --json").stdout)
@@ -207,5 +209,5 @@ def test_containers_stop_before_the_network_and_return_after_a_reboot(vm: Virtua
 
 def test_uninstalling_removes_the_zone_and_the_scopes(vm: VirtualMachine) -> None:
     vm.run("docker swarm leave --force; shoald uninstall --purge")
-    assert "shoal" not in vm.run("firewall-cmd --reload; firewall-cmd --get-zones; firewall-cmd --get-policies")
+    assert "shoal" not in vm.run(f"{RELOAD}; firewall-cmd --get-zones; firewall-cmd --get-policies")
     eventually(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))

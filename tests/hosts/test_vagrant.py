@@ -117,9 +117,11 @@ done
 mkdir /var/lib/libvirt/images
 printf '%s\\n' 'user = "root"' 'group = "root"' 'security_driver = "none"' 'cgroup_controllers = []' \\
     'namespaces = []' 'stdio_handler = "file"' >/etc/libvirt/qemu.conf
+{ cat /etc/passwd; echo libvirt-qemu:x:64055:64055::/:; } >"$0/passwd" && mount --bind "$0/passwd" /etc/passwd
+{ cat /etc/group; echo libvirt-qemu:x:64055:; } >"$0/group" && mount --bind "$0/group" /etc/group
 virtlogd --daemon
 libvirtd --daemon
-until virsh -q -c qemu:///system version >/dev/null 2>&1; do sleep 0.2; done
+timeout 120 sh -c 'until virsh -q -c qemu:///system version >/dev/null 2>&1; do sleep 0.2; done'
 echo ready
 exec sleep infinity
 """
