@@ -220,6 +220,7 @@ def run(*, turns: int, engines: Sequence[Engine], only: str) -> None:
                 with running(f"outage{os.getpid()}", managers=3, workers=1, engine=engine) as lab:
                     for name, value in measure(Site(lab, engine)).items():
                         samples[f"{event}: {name}"][engine].append(round(value, 2))
+                        print(f"{engine}: {event}: {name}: {value:.3g}", file=sys.stderr)
     print(f"{'':<62}" + "".join(f"{engine:>12}" for engine in engines))
     for name, row in samples.items():
         medians = (f"{statistics.median(row[engine]):g}" if engine in row else "-" for engine in engines)
