@@ -35,6 +35,9 @@ async def writes(tmp_path):
     paths = []
 
     async def handle(request):
+        if request.path.endswith("/swarm/plan"):
+            changes = (await request.json())["Changes"]
+            return web.json_response([{"Name": change["Body"]["Name"]} for change in changes])
         if request.method == "POST":
             paths.append(request.path)
             if request.path.endswith("/configs/create"):
