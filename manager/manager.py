@@ -62,6 +62,7 @@ from manager.controlapi.secrets import DependencyMutations
 from manager.convergence import Convergence
 from manager.cron.loop import CronLoop
 from manager.dispatcher.dispatcher import Dispatcher, host_of
+from manager.dryrun import DryRun
 from manager.forward import LeaderLink
 from manager.leadership import Leadership, Loops
 from manager.logs import ServiceLogs
@@ -71,7 +72,6 @@ from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
 from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Split
 from manager.overview.watch import OverviewWatch
-from manager.sandbox import Sandbox
 from manager.scheduler.loop import Scheduler
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -331,7 +331,7 @@ class Manager:
         node_health = NodeHealth(self.store, link.execute)
         overview_watch = OverviewWatch(self.store, lambda: raft.status().leader_id, node_health, self._split)
         tunnels = Tunnels(self._config.advertise_addr, link.execute)
-        control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, Sandbox)
+        control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, DryRun)
         registry = CaStore(self.store, link)
         attachments = Attachments(self.store, self._identity.node_id)
         return _Parts(

@@ -106,7 +106,7 @@ class ControlBackend(Protocol):
         """Of one service, or of all."""
         ...
 
-    async def sandbox(self) -> ControlBackend:
+    async def dry_run(self) -> ControlBackend:
         """The same API on a copy of the present state. Its changes affect nothing else."""
         ...
 

@@ -48,7 +48,7 @@ class Leader(Protocol):
         ...
 
 
-class Sandbox(Leader, Protocol):
+class DryRun(Leader, Protocol):
     """Runs operations on a private copy of the store."""
 
     store: Store
@@ -89,9 +89,9 @@ class Control:
         logs: Logs,
         overview_watch: OverviewWatch,
         tunnels: Tunnels,
-        new_sandbox: Callable[[Store, str], Sandbox],
+        new_dry_run: Callable[[Store, str], DryRun],
     ) -> None:
-        self._new_sandbox = new_sandbox
+        self._new_dry_run = new_dry_run
         self._store = store
         self._leader = leader
         self._node_id = node_id
@@ -230,11 +230,11 @@ class Control:
         services = [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda each: each.spec.name)
         return self._overview_watch.reports(services)
 
-    async def sandbox(self) -> Control:
+    async def dry_run(self) -> Control:
         """The same API on a copy of the present state. Its changes affect nothing else."""
         await self._leader.read_barrier()
-        copy = self._new_sandbox(self._store, self._node_id)
-        parts = self._logs, self._overview_watch, self._tunnels, self._new_sandbox
+        copy = self._new_dry_run(self._store, self._node_id)
+        parts = self._logs, self._overview_watch, self._tunnels, self._new_dry_run
         return Control(copy.store, copy, self._node_id, *parts)
 
     def effect(self, before: Service, after: Service) -> str:

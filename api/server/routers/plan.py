@@ -35,7 +35,7 @@ def routes(backend: ClusterBackend, networks: NetworkPlanner) -> list[Route]:
     async def plan(request: web.Request) -> web.StreamResponse:
         control = backend.control()
         changes = (await read_json(request, PlanRequest)).changes
-        planner = _Planner(request, await control.sandbox(), networks)
+        planner = _Planner(request, await control.dry_run(), networks)
         return reply(request, [await planner.result(change) for change in changes])
 
     return [Route("POST", "/swarm/plan", plan)]

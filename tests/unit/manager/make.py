@@ -36,10 +36,10 @@ from api.types.swarm import (
 )
 from base.clock import NS
 from manager.controlapi.control import Control
+from manager.dryrun import DryRun
 from manager.orchestrator.slots import Context
 from manager.overview.nodehealth import NodeHealth
 from manager.overview.watch import OverviewWatch
-from manager.sandbox import Sandbox
 from manager.store.store import Store
 from manager.tunnels import Tunnels
 
@@ -49,7 +49,7 @@ counter = itertools.count(1)
 def control_of(store: Store, leader: Any) -> Control:
     """The control API of a manager that has no more than a store and a way to the leader."""
     overview_watch = OverviewWatch(store, lambda: 0, NodeHealth(store, leader.execute))
-    return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute), Sandbox)
+    return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute), DryRun)
 
 
 class Clock:

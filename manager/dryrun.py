@@ -11,7 +11,7 @@ from manager.controlapi.secrets import DependencyMutations
 from manager.store.store import Store
 
 
-class Sandbox:
+class DryRun:
     """Satisfies `manager.controlapi.control.Leader`. Nothing reaches the Raft log."""
 
     def __init__(self, store: Store, node_id: str) -> None:
