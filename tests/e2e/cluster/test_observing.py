@@ -133,6 +133,7 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
                 await tab.until_text(words.strip())
 
 
+@pytest.mark.thorough
 async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three: Lab) -> None:
     create(three, "crashes", BROKEN)
     create(three, "imageless", ABSENT)

@@ -41,6 +41,7 @@ def net(swarm_lab: Lab) -> Iterator[str]:
         yield name
 
 
+@pytest.mark.thorough
 def test_updates_scaling_and_drains_fail_no_request(swarm_lab: Lab, net: str) -> None:
     """New and kept connections, by the mesh and by the VIP. In the long form 500 a second, 20 updates."""
     updates, rate = rounds(1, 20), 500 if LONG else 100

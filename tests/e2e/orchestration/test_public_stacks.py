@@ -55,13 +55,13 @@ def tasks(client: Today, name: str) -> dict[str, set[str]]:
     return found
 
 
-def shoald_plan(lab: Lab, file: Path, stack: str) -> list[str]:
+def shoald_plan(lab: Lab, file: Path, stack: str, status: int = 0) -> list[str]:
     """The lines of `shoald plan`."""
     environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"}
     environment["PATH"] = f"{newer('docker').parent}:{os.environ['PATH']}"
     argv = [VENV_BIN / "shoald", "plan", "-H", f"unix://{lab.socket('m2')}", "-c", file, stack]
     done = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == status, done.stderr
     return done.stdout.splitlines()
 
 
@@ -91,8 +91,9 @@ def test_stacks_as_people_have_them_run_and_move_only_what_changed(
     assert plan[0] == "service queue_worker would change; its tasks would be replaced"
     assert plan[1].strip().startswith("TaskTemplate.ContainerSpec.Env: ")
     assert len(plan) == 2, "and nothing else"
-    fresh = shoald_plan(swarm_lab, STACKS / "shop.yaml", "new")
-    assert {"secret new_db_password would be made", "service new_web would be made"} <= set(fresh)
+    fresh = shoald_plan(swarm_lab, STACKS / "shop.yaml", "new", status=1)
+    assert "secret new_db_password would be made" in fresh
+    assert [line for line in fresh if "new_web" in line and "port '8091' is already in use" in line]
     deploy(today, "queue", changed)
     until(lambda: not tasks(today, "queue")["queue_worker"] & before["queue_worker"], timeout_s=40, what="new workers")
     wait(today, "queue")

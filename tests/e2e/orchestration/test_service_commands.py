@@ -32,7 +32,14 @@ class Stack:
         self.file.write_text(yaml.safe_dump({"version": "3.8", "services": services, **more}))
 
     def deploy(self) -> None:
-        self.docker.ok("stack", "deploy", "--detach", "-c", str(self.file), "s")
+        self.update("stack", "deploy", "--detach", "-c", str(self.file), "s")
+
+    def update(self, *args: str) -> None:
+        """As in Docker, an update fails if the service's update status changes between the CLI's read and write."""
+        for _ in range(5):
+            if "out of sequence" not in (done := self.docker.run(*args)).err:
+                break
+        assert done.code == 0, done.err
 
     def shoald(self, command: str, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
         environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"} | variables
@@ -103,7 +110,7 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
     until(lambda: stack.versions("s_web") == ["V=1"] * 2, timeout_s=40, what="the first version")
     write("2")
     stack.deploy()
-    stack.docker.ok("service", "scale", "--detach", "s_web=3")
+    stack.update("service", "scale", "--detach", "s_web=3")
     until(lambda: stack.versions("s_web") == ["V=1", "V=1", "V=2"], timeout_s=40, what="one canary")
     stack.deploy()
     until(lambda: stack.versions("s_web") == ["V=1", "V=2"], timeout_s=40, what="the file's replica count")

@@ -19,6 +19,7 @@ def today(swarm_lab: Lab) -> Today:
     return Today(swarm_lab.socket("m2"))
 
 
+@pytest.mark.thorough
 def test_a_rollback_ends_though_a_worker_is_lost_in_the_middle(today: Today, swarm_lab: Lab) -> None:
     swarm = Swarm(swarm_lab, "m2")
     rules = ("--update-failure-action", "rollback", "--update-monitor", "1s", "--rollback-delay", "1s")

@@ -239,6 +239,7 @@ def test_every_command_works_under_an_authorization_plugin_that_allows_it(machin
     machine.run(SHOALD, "uninstall")
 
 
+@pytest.mark.thorough
 def test_an_installed_plugin_judges_requests(machine: Machine) -> None:
     machine.run(SHOALD, "install", "--docker-socket")
     interface = {"Types": ["docker.authz/1.0"], "Socket": "judge.sock"}
