@@ -136,7 +136,7 @@ def _scaled(view: View, status: ScheduleStatus, before: ServiceSpec, after: Serv
     return replace(status, run=replace(run, tasks=replicas, finished_at=0 if replicas > run.tasks else run.finished_at))
 
 
-# --- changes by the clock ---------------------------------------------------------------------------------------------
+# --- scheduled changes ------------------------------------------------------------------------------------------------
 
 
 def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *, delegated: bool = False) -> Service:

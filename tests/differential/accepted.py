@@ -1,6 +1,6 @@
 """What shoald shows at the places where a scenario accepts a difference, kept in `accepted.json` beside the scenarios.
 
-An accepted difference without a pattern holds only for these values. `SHOAL_ACCEPT=1` records them anew; check in the
+An accepted difference without a pattern holds only for these values. `SHOAL_ACCEPT=1` updates them; check in the
 diff that each new value is what the reason says.
 """
 
