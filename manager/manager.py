@@ -330,7 +330,7 @@ class Manager:
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
         node_health = NodeHealth(self.store, link.execute)
         overview_watch = OverviewWatch(self.store, lambda: raft.status().leader_id, node_health, self._split)
-        tunnels = Tunnels(self._config.advertise_addr, link.execute)
+        tunnels = Tunnels(self._config.advertise_addr, link.execute, self.store.view)
         control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, DryRun)
         registry = CaStore(self.store, link)
         attachments = Attachments(self.store, self._identity.node_id)

@@ -1,4 +1,5 @@
-"""The manager's side of tunnels to containers on other nodes: it asks the node to connect, and forwards bytes.
+"""The manager's side of tunnels to other nodes: it asks the node to connect, and forwards bytes. A tunnel leads to a
+container, or to the peer channel of a node that another node cannot reach directly.
 
 The leader only carries the order (`dispatcher/tunnelrequests.py`): the bytes travel between the node and the client's
 manager, so a busy terminal costs the leader nothing.
@@ -8,17 +9,20 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from api import errors
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
-from api.rpc.swarm_methods import NODES, TUNNEL_RECEIVE, TUNNEL_SEND
+from api.rpc.swarm_methods import NODES, TUNNEL_RECEIVE, TUNNEL_RELAY, TUNNEL_SEND
 from api.types.objects import Node, NodeState, Task
+from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import BYTES_MAX, TunnelReceive, TunnelReceived, TunnelRequest, TunnelSend, TunnelSent
+from base.supervise import alongside
 from manager import operations as ops
+from manager.spec.peers import has_peer_channel
 from manager.store.view import View
 
 CALLED_S = 10.0
@@ -81,18 +85,29 @@ async def _awaited(work: Awaitable[Any]) -> Any:
     return await work
 
 
+async def _copy(source: Tunnel, target: Tunnel) -> None:
+    while data := await source.read():
+        await target.write(data)
+    await target.write(b"")  # returns once the node has taken the last data
+
+
 class Tunnels:
     """All tunnels of a manager."""
 
-    def __init__(self, addr: str, execute: Callable[[ops.Operation], Awaitable[Any]]) -> None:
+    def __init__(self, addr: str, execute: Callable[[ops.Operation], Awaitable[Any]], view: Callable[[], View]) -> None:
         """`addr`: this manager's address for nodes; `execute`: runs an operation on the leader."""
         self._addr = addr
         self._execute = execute
+        self._view = view
         self._tunnels: dict[str, Tunnel] = {}
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.service`."""
-        return {TUNNEL_SEND: (NODES, self._give), TUNNEL_RECEIVE: (NODES, self._take)}
+        return {
+            TUNNEL_SEND: (NODES, self._give),
+            TUNNEL_RECEIVE: (NODES, self._take),
+            TUNNEL_RELAY: (NODES, self._relay),
+        }
 
     @asynccontextmanager
     async def open(self, view: View, task: Task) -> AsyncIterator[Tunnel]:
@@ -101,13 +116,16 @@ class Tunnels:
         node = view.get(Node, task.node_id) if task.node_id else None
         if node is None or not task.status.container_id:
             raise errors.Conflict(f"task {task.id} has no container")
+        async with self._to_node(node, task.status.container_id) as tunnel:
+            yield tunnel
+
+    @asynccontextmanager
+    async def _to_node(self, node: Node, container_id: str) -> AsyncIterator[Tunnel]:
         name = node.description.hostname if node.description is not None else node.id
         if node.status.state is not NodeState.READY:
             raise errors.Unavailable(f"node {name} is {node.status.state.value}")
-        tunnel_id, tunnel = secrets.token_hex(16), Tunnel(node.id)
-        self._tunnels[tunnel_id] = tunnel
-        try:
-            order = TunnelRequest(id=tunnel_id, addr=self._addr, container_id=task.status.container_id)
+        with self._registered(node.id) as (tunnel_id, tunnel):
+            order = TunnelRequest(id=tunnel_id, addr=self._addr, container_id=container_id)
             await self._execute(ops.RequestTunnel(node_id=node.id, order=order))
             try:
                 async with asyncio.timeout(CALLED_S):
@@ -117,9 +135,27 @@ class Tunnels:
                     f"node {name} does not call: it can't reach {self._addr}, or runs an older release"
                 ) from None
             yield tunnel
+
+    @contextmanager
+    def _registered(self, node_id: str) -> Iterator[tuple[str, Tunnel]]:
+        tunnel_id, tunnel = secrets.token_hex(16), Tunnel(node_id)
+        self._tunnels[tunnel_id] = tunnel
+        try:
+            yield tunnel_id, tunnel
         finally:
             del self._tunnels[tunnel_id]
             tunnel.close()
+
+    async def _relay(self, request: RelayRequest, peer: Peer) -> AsyncIterator[RelayResponse]:
+        """Join two tunnels. The nodes run TLS inside, so this manager cannot read what they exchange."""
+        node = self._view().get(Node, request.node_id)
+        if node is None or not has_peer_channel(node):
+            raise errors.NotFound(f"node {request.node_id} is not in the swarm, or runs an older release")
+        async with self._to_node(node, "") as far:
+            with self._registered(peer.node_id) as (tunnel_id, near):
+                yield RelayResponse(tunnel_id=tunnel_id)
+                async with alongside(_copy(near, far)) as up, alongside(_copy(far, near)) as down:
+                    await asyncio.wait((up, down), return_when=asyncio.FIRST_COMPLETED)
 
     async def _give(self, message: TunnelSend, peer: Peer) -> TunnelSent:
         await self._of(message.id, peer).give(message.data)

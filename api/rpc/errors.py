@@ -40,11 +40,16 @@ def to_status(error: errors.ShoalError) -> tuple[grpc.StatusCode, str]:
     return status, f"{name}: {error.message}"
 
 
+def from_details(details: str) -> errors.ShoalError | None:
+    """The error behind the details of `to_status`; None for other text."""
+    name, _, message = details.partition(": ")
+    return _KINDS[name](message) if name in _KINDS else None
+
+
 def from_rpc(error: grpc.aio.AioRpcError) -> errors.ShoalError:
     """The error kind a client raises for a failed call. A transport failure is `NoResponse`."""
-    name, _, message = (error.details() or "").partition(": ")
-    if name in _KINDS:
-        return _KINDS[name](message)
+    if (known := from_details(error.details() or "")) is not None:
+        return known
     if error.code() == grpc.StatusCode.CANCELLED:
         return errors.Cancelled("the call was cancelled")
     if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:

@@ -33,6 +33,7 @@ from api.types.dispatch import (
     UpdateTaskStatusResponse,
 )
 from api.types.logs import LogsMessage, LogsPublish, LogsTaken, LogsWanted
+from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import TunnelReceive, TunnelReceived, TunnelSend, TunnelSent
 
 WORKER: Final = "swarm-worker"
@@ -64,6 +65,7 @@ LOGS_PUBLISH: Final = Method("/shoal.Logs/Publish", LogsPublish, LogsTaken, Shap
 
 TUNNEL_SEND: Final = Method("/shoal.Visits/Give", TunnelSend, TunnelSent, Shape.EXCHANGE)
 TUNNEL_RECEIVE: Final = Method("/shoal.Visits/Take", TunnelReceive, TunnelReceived, Shape.EXCHANGE)
+TUNNEL_RELAY: Final = Method("/shoal.Tunnels/Relay", RelayRequest, RelayResponse, Shape.SERVER_STREAM)
 
 CA_GET_ROOT: Final = Method("/shoal.CA/GetRootCA", GetRootCARequest, GetRootCAResponse)
 CA_ISSUE: Final = Method("/shoal.CA/IssueCertificate", IssueCertificateRequest, IssueCertificateResponse)

@@ -23,6 +23,8 @@ LISTEN_ADDRESSES_LEVEL = 2
 """The first level whose nodes publish ports of mode host on the addresses that a task's labels name."""
 NODE_NETWORKS_LEVEL = 2
 """The first level whose nodes make networks for their tasks."""
+PEERS_LEVEL = 3
+"""The first level whose nodes have the peer channel."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

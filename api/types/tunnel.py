@@ -18,6 +18,7 @@ class TunnelRequest(Record, frozen=True, kw_only=True):
     """Known to the manager and the node alone."""
     addr: str
     container_id: str
+    """Empty: the tunnel leads to the node's peer channel."""
 
 
 class TunnelSend(Record, frozen=True, kw_only=True):

@@ -31,7 +31,7 @@ from daemon.config.settings import Config
 from daemon.swarm import state as files
 from daemon.swarm.addresses import addressed, interface_addresses, resolve_remote
 from daemon.swarm.info import swarm_info
-from daemon.swarm.node import SwarmMember
+from daemon.swarm.node import MemberService, SwarmMember
 from daemon.swarm.restore import completed, found_again
 from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
@@ -79,6 +79,7 @@ class Membership:
         description: Callable[[], NodeDescription],
         clock: Clock,
         emit: Emit,
+        services: Sequence[MemberService] = (),
     ) -> None:
         """`remove_tasks` removes every container of a swarm task from the engine; `emit` takes a manager's events."""
         leave_no_core()
@@ -89,6 +90,7 @@ class Membership:
         self._description = description
         self._clock = clock
         self._emit = emit
+        self._services = services
         self._member: SwarmMember | None = None
         self._phase = Phase.INACTIVE
         self._error = ""
@@ -157,6 +159,10 @@ class Membership:
             self._member.agent.reconnect()
 
     # --- what users ask -----------------------------------------------------------------------------------------
+
+    @property
+    def member(self) -> SwarmMember | None:
+        return self._member
 
     def manager(self) -> Manager:
         """This node's manager. Raises NotInSwarm, or Unavailable while it comes back."""
@@ -313,6 +319,7 @@ class Membership:
             self._emit,
             self._sealer,
             self._config.exec_root / "late",
+            self._services,
         )
 
     def _addresses(

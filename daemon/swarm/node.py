@@ -10,10 +10,11 @@ import asyncio
 import logging
 import random
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import grpc
 import msgspec
@@ -23,6 +24,7 @@ from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
 from base import diskerrors
 from base.clock import Clock
+from base.hostport import split
 from base.supervise import TaskOwner, cancel_and_wait
 from ca import client
 from ca.autolock import KeySealer
@@ -44,6 +46,7 @@ from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
 from worker.agent.hoststats import HostStats
 from worker.exec.controller import TaskEngine
+from worker.peers.channel import PeerChannel
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +74,9 @@ NOT_READY = (
 )
 """As dockerd says it."""
 
+MemberService = Callable[["SwarmMember"], Coroutine[Any, Any, None]]
+"""Work that runs for as long as the node is a member, such as a service on the peer channel."""
+
 
 class SwarmMember:
     """One membership, from founding or joining until it is left."""
@@ -86,8 +92,10 @@ class SwarmMember:
         emit: Emit,
         sealer: KeySealer,
         spare: Path,
+        services: Sequence[MemberService] = (),
     ) -> None:
         """`spare`: a directory on another disk, for what a full disk refuses."""
+        self._services = services
         self.state = state
         self.identity = identity
         self.error = ""
@@ -111,6 +119,7 @@ class SwarmMember:
         """The address of another manager with this node's identity. No manager runs here meanwhile."""
         seeds = [*([state.advertise_addr] if identity.role == "manager" else []), *state.remote_managers]
         rng = random.Random(secrets.randbits(128))
+        self.peers = PeerChannel(lambda: self.identity, self._manager_addrs, self.connect, clock)
         self.agent = Agent(
             node_id=identity.node_id,
             description=lambda: msgspec.structs.replace(
@@ -126,6 +135,7 @@ class SwarmMember:
             usage=HostStats(directory),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
+            accept_peer=self.peers.accept_relayed,
         )
         self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)
 
@@ -151,6 +161,9 @@ class SwarmMember:
                     raise
                 log.info("this node is no manager any more; it goes on as a worker")
         started = asyncio.Event()
+        self._owner.spawn(self.peers.run(split(self.state.listen_addr)[0]), name="peers")
+        for service in self._services:
+            self._owner.spawn(service(self), name="service")
         self._owner.spawn(self.agent.run(started), name="agent")
         self._owner.spawn(self._renewer.run(), name="renewer")
         self._owner.spawn(self._yield_to_original(), name="clones")

@@ -21,6 +21,7 @@ from daemon.swarm.state import is_member
 
 if TYPE_CHECKING:
     from daemon.swarm.membership import Membership
+    from daemon.swarm.node import MemberService
     from manager.events import Emit
     from manager.manager import Manager
     from worker.agent.clockskew import ClockSeen
@@ -38,9 +39,10 @@ class Swarm:
         description: Callable[[], NodeDescription],
         clock: Clock,
         emit: Emit,
+        services: Sequence[MemberService] = (),
     ) -> None:
         """As `daemon.membership.Membership`."""
-        self._parts = (config, engine, remove_tasks, description, clock, emit)
+        self._parts = (config, engine, remove_tasks, description, clock, emit, services)
         self._directory = config.data_root / "swarm"
         self._membership: Membership | None = None
         self._loading = asyncio.Lock()

@@ -11,6 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
+from api.types import peers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -68,6 +69,9 @@ FILES_AND_MESSAGES = {
     "log cursor": Cursor,
     "log line": LogLine,
     "node state": state.NodeState,
+    "peer failure": peers.PeerFailure,
+    "peer greeting": peers.PeerGreeting,
+    "peer hello": peers.PeerHello,
     "raft key file": raftkeys._File,
     "raft keys": raftkeys._Key,
     "raft membership": Membership,

@@ -27,7 +27,7 @@ from worker.agent.managers import Search, dismissed, identity_holder, leader_hin
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
-from worker.agent.tunnels import TunnelClient
+from worker.agent.tunnels import AcceptPeer, TunnelClient
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -53,6 +53,7 @@ class Agent:
         usage: Callable[[], NodeUsage | None] = lambda: None,
         spare: Path | None = None,
         check: SessionCheck | None = None,
+        accept_peer: AcceptPeer | None = None,
     ) -> None:
         """
         Args:
@@ -76,7 +77,7 @@ class Agent:
         self._storage = AgentStorage(directory, spare)
         self._clock = clock
         self._tasks = TaskManager(self._storage, engine, clock)
-        self._tunnel_client = TunnelClient(connect, engine.reach)
+        self._tunnel_client = TunnelClient(connect, engine.reach, accept_peer)
         self._peers: list[ManagerPeer] = []
         self._peers_changed = asyncio.Event()
         self._session: Session | None = None

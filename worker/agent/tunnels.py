@@ -20,12 +20,15 @@ log = logging.getLogger(__name__)
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Reach = Callable[[str], Awaitable[Streams]]
 """A new connection to the API of a single container of this node, by its id."""
+AcceptPeer = Callable[[], Awaitable[Streams]]
+"""A new connection to this node's peer channel."""
 
 
 class TunnelClient:
     """All tunnels to this node."""
 
-    def __init__(self, connect: Callable[[str], grpc.aio.Channel], reach: Reach) -> None:
+    def __init__(self, connect: Callable[[str], grpc.aio.Channel], reach: Reach, peers: AcceptPeer | None) -> None:
+        self._peers = peers
         self._connect = connect
         self._reach = reach
         self._owner = TaskOwner("visits")
@@ -42,22 +45,29 @@ class TunnelClient:
         await self._owner.close()
 
     async def _carry_out(self, order: TunnelRequest) -> None:
-        reader, writer = await self._reach(order.container_id)
+        to_peers = self._peers if not order.container_id else None
+        reader, writer = await (to_peers() if to_peers is not None else self._reach(order.container_id))
         channel = self._connect(order.addr)
         try:
-            with (
-                closing(Exchange(channel, TUNNEL_SEND)) as giving,
-                closing(Exchange(channel, TUNNEL_RECEIVE)) as taking,
-            ):
-                async with asyncio.TaskGroup() as group:
-                    up = group.create_task(_give_all(order.id, reader, giving))
-                    await _take_all(order.id, writer, taking)
-                    up.cancel()
-        except* (ShoalError, OSError) as errors:
-            log.debug("a visit has ended container=%s reason=%s", order.container_id, errors.exceptions[0])
+            await forward(order.id, channel, reader, writer)
         finally:
-            writer.close()
             await channel.close()
+
+
+async def forward(
+    tunnel_id: str, channel: grpc.aio.Channel, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Copy between a connection and a manager's tunnel until the tunnel closes. Closes the connection."""
+    try:
+        with closing(Exchange(channel, TUNNEL_SEND)) as giving, closing(Exchange(channel, TUNNEL_RECEIVE)) as taking:
+            async with asyncio.TaskGroup() as group:
+                up = group.create_task(_give_all(tunnel_id, reader, giving))
+                await _take_all(tunnel_id, writer, taking)
+                up.cancel()
+    except* (ShoalError, OSError) as errors:
+        log.debug("tunnel closed reason=%s", errors.exceptions[0])
+    finally:
+        writer.close()
 
 
 async def _give_all(tunnel_id: str, reader: asyncio.StreamReader, giving: Exchange[TunnelSend, TunnelSent]) -> None:
@@ -72,6 +82,8 @@ async def _take_all(
 ) -> None:
     """Until the client is gone."""
     while not (taken := await taking.call(TunnelReceive(id=tunnel_id), timeout=None)).closed:
+        if writer.is_closing():
+            return
         if taken.data:
             writer.write(taken.data)
             await writer.drain()

@@ -49,7 +49,7 @@ counter = itertools.count(1)
 def control_of(store: Store, leader: Any) -> Control:
     """The control API of a manager that has no more than a store and a way to the leader."""
     overview_watch = OverviewWatch(store, lambda: 0, NodeHealth(store, leader.execute))
-    return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute), DryRun)
+    return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute, store.view), DryRun)
 
 
 class Clock:

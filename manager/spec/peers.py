@@ -1,0 +1,15 @@
+"""How nodes reach each other on the peer channel. Pure."""
+
+from __future__ import annotations
+
+from api.types.levels import PEERS_LEVEL
+from api.types.objects import Node
+from api.types.peers import PeerAddress
+
+
+def has_peer_channel(node: Node) -> bool:
+    return node.description is not None and node.description.level >= PEERS_LEVEL
+
+
+def address_of(node: Node) -> PeerAddress:
+    return PeerAddress(node_id=node.id, addr=node.status.addr)

@@ -1,0 +1,140 @@
+"""The peer channel over real sockets and certificates."""
+
+import asyncio
+import os
+import socket
+from contextlib import asynccontextmanager
+
+import pytest
+
+from api.errors import Forbidden, NotSupported, Unavailable
+from api.types.cluster import SwarmInit, SwarmJoin
+from api.types.peers import PeerAddress, PeerHello
+from base.clock import SystemClock
+from base.supervise import alongside
+from ca import certificates
+from ca.identity import Identity
+from tests.unit.daemon.nodes import Node
+from tests.unit.manager.swarm import free_addr
+from worker.peers.channel import PeerChannel
+
+CLOCK = SystemClock()
+ROOT = certificates.create_root(CLOCK.now_ns())
+
+
+def identity(node_id, root=ROOT, trusts=ROOT, cluster_id="swarm", age_ns=0):
+    key = certificates.new_key()
+    pem = certificates.issue(
+        root, key.public_key(), node_id=node_id, role="worker", cluster_id=cluster_id, now_ns=CLOCK.now_ns() - age_ns
+    )
+    return Identity.from_pem(pem, certificates.key_pem(key), trusts.certificate_pem)
+
+
+async def echo(stream):
+    await stream.send(PeerHello(service=stream.peer.node_id))
+    while data := await stream.read():
+        await stream.write(data)
+    await stream.end()
+
+
+async def refuse(stream):
+    raise Forbidden("not for you")
+
+
+async def echoed(stream, data):
+    async def send():
+        await stream.write(data)
+        await stream.end()
+
+    async with alongside(send()):
+        chunks = []
+        while chunk := await stream.read():
+            chunks.append(chunk)
+    return b"".join(chunks)
+
+
+@asynccontextmanager
+async def pair(server_identity, client_identity):
+    port = int(free_addr().rpartition(":")[2])
+    server, client = (
+        PeerChannel(lambda each=each: each, list, None, CLOCK, port) for each in (server_identity, client_identity)
+    )
+    server.serve("echo", echo)
+    server.serve("refuse", refuse)
+    async with alongside(server.run("127.0.0.1")):
+        await asyncio.sleep(0)  # the server listens in its first step
+        yield client, port
+
+
+B = PeerAddress(node_id="b", addr="127.0.0.1")
+
+
+async def test_two_workers_exchange_messages_and_data():
+    data = os.urandom(3 << 20)
+    async with pair(identity("b"), identity("a")) as (client, _), client.connect(B, "echo") as stream:
+        assert (await stream.receive(PeerHello)).service == "a"
+        assert await echoed(stream, data) == data
+
+
+async def test_the_error_of_a_handler_reaches_the_client():
+    async with pair(identity("b"), identity("a")) as (client, _):
+        for service, error in (("refuse", Forbidden), ("unknown", NotSupported)):
+            with pytest.raises(error):
+                async with client.connect(B, service) as stream:
+                    await stream.receive(PeerHello)
+
+
+OTHER_ROOT = certificates.create_root(CLOCK.now_ns())
+STRANGERS = {
+    "another CA": {"root": OTHER_ROOT},
+    "another swarm": {"cluster_id": "other"},
+    "expired": {"age_ns": 100 * certificates.DAY_NS},
+}
+
+
+@pytest.mark.parametrize("side", ["server", "client"])
+@pytest.mark.parametrize("stranger", STRANGERS)
+async def test_both_sides_refuse_an_invalid_certificate(side, stranger):
+    server, client = (
+        identity(name, **STRANGERS[stranger] if each == side else {})
+        for name, each in (("b", "server"), ("a", "client"))
+    )
+    async with pair(server, client) as (channel, _):
+        with pytest.raises(Unavailable, match="failed to connect to node b"):
+            async with channel.connect(B, "echo"):
+                pass
+
+
+async def test_another_node_at_the_address_is_refused():
+    async with pair(identity("c"), identity("a")) as (client, _):
+        with pytest.raises(Unavailable, match="another node answered"):
+            async with client.connect(B, "echo"):
+                pass
+
+
+async def test_idle_connections_do_not_lock_nodes_out(monkeypatch):
+    monkeypatch.setattr("worker.peers.channel.HANDSHAKES_MAX", 4)
+    async with pair(identity("b"), identity("a")) as (client, port):
+        idle = [socket.create_connection(("127.0.0.1", port)) for _ in range(8)]
+        async with client.connect(B, "echo") as stream:
+            assert (await stream.receive(PeerHello)).service == "a"
+        for each in idle:
+            each.close()
+
+
+async def test_a_manager_relays_between_nodes_that_do_not_reach_each_other(tmp_path):
+    addr, data = free_addr(), os.urandom(1 << 20)
+    async with Node(tmp_path / "m").up() as manager, Node(tmp_path / "w").up() as worker:
+        await manager.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
+        token = str((await manager.manager().control.get_cluster()).join_tokens.worker)
+        own = free_addr()
+        await worker.join(SwarmJoin(join_token=token, remote_addrs=[addr], listen_addr=own, advertise_addr=own))
+        worker.member.peers.serve("echo", echo)
+        worker.member.peers.serve("refuse", refuse)
+        peer = PeerAddress(node_id=worker.member.identity.node_id)
+        async with manager.member.peers.connect(peer, "echo") as stream:
+            assert (await stream.receive(PeerHello)).service == manager.member.identity.node_id
+            assert await echoed(stream, data) == data
+        with pytest.raises(Forbidden, match="not for you"):
+            async with manager.member.peers.connect(peer, "refuse") as stream:
+                await stream.receive(PeerHello)

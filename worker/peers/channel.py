@@ -1,0 +1,242 @@
+"""A node's end of the peer channel: it serves other nodes, and connects to them.
+
+A connection goes directly to the peer's port where that works, and through a manager otherwise. TLS is end to end in
+both cases. The channel authenticates nodes; each service decides what a node may get.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+
+import grpc
+
+from api.errors import Internal, NotSupported, ShoalError, Unauthorized, Unavailable
+from api.rpc.client import call_stream
+from api.rpc.swarm_methods import TUNNEL_RELAY
+from api.types.peers import PEER_PORT, PeerAddress, PeerGreeting, PeerHello, RelayRequest
+from base.clock import Clock
+from base.supervise import TaskOwner, alongside
+from ca.identity import Identity
+from worker.agent.tunnels import Streams, forward
+from worker.peers import tls
+from worker.peers.stream import CHUNK_BYTES, PeerStream
+
+log = logging.getLogger(__name__)
+
+Handler = Callable[[PeerStream], Awaitable[None]]
+
+CONNECT_S = 3.0
+HANDSHAKE_S = 15.0
+HANDSHAKES_MAX = 256
+"""Connections that have not authenticated yet. The oldest one makes room for a new one."""
+RELAY_PREFERRED_S = 60.0
+"""How long a node that did not answer directly is tried through a manager first."""
+LISTEN_RETRY_S = 10.0
+CLOSE_S = 30.0
+SILENCE_S = 30
+"""A connection ends when the peer's host has not answered for this long."""
+
+
+class PeerChannel:
+    def __init__(
+        self,
+        identity: Callable[[], Identity],
+        managers: Callable[[], Sequence[str]],
+        connect_manager: Callable[[str], grpc.aio.Channel],
+        clock: Clock,
+        port: int = PEER_PORT,
+    ) -> None:
+        self._identity = identity
+        self._managers = managers
+        self._connect_manager = connect_manager
+        self._clock = clock
+        self._port = port
+        self._handlers: dict[str, Handler] = {}
+        self._owner = TaskOwner("peers")
+        self._handshakes: dict[asyncio.Task[None], None] = {}
+        self._direct_failed: dict[str, float] = {}
+
+    def serve(self, service: str, handler: Handler) -> None:
+        """A ShoalError that the handler raises is raised at the other end."""
+        self._handlers[service] = handler
+
+    async def run(self, host: str) -> None:
+        """Accept connections on `host` until cancelled."""
+        loop = asyncio.get_running_loop()
+        try:
+            with await self._listen(host) as listener:
+                while True:
+                    try:
+                        connection, _ = await loop.sock_accept(listener)
+                    except OSError as error:
+                        log.warning("failed to accept a peer connection error=%s", error)
+                        await asyncio.sleep(1)
+                        continue
+                    _detect_silence(connection)
+                    self._accept(connection)
+        finally:
+            await self._owner.close()
+
+    async def accept_relayed(self) -> Streams:
+        """A connection to this node's server, for a manager's tunnel."""
+        near, far = socket.socketpair()
+        self._accept(far)
+        return await asyncio.open_connection(sock=near)
+
+    @asynccontextmanager
+    async def connect(self, peer: PeerAddress, service: str) -> AsyncIterator[PeerStream]:
+        """Raises Unavailable when the node cannot be reached. Leaving the block closes the connection at once: wait
+        for a response first if the peer must get all that was written."""
+        async with AsyncExitStack() as stack:
+            stream = await self._open(peer, stack)
+            await stream.send(PeerHello(service=service))
+            yield stream
+
+    # --- client -------------------------------------------------------------------------------------------------
+
+    async def _open(self, peer: PeerAddress, stack: AsyncExitStack) -> PeerStream:
+        now = asyncio.get_running_loop().time()
+        self._direct_failed = {node: at for node, at in self._direct_failed.items() if now - at < RELAY_PREFERRED_S}
+        direct = [""] if peer.addr else []
+        relays = list(self._managers())
+        failures: list[str] = []
+        for manager in [*relays, *direct] if peer.node_id in self._direct_failed else [*direct, *relays]:
+            async with AsyncExitStack() as attempt:
+                try:
+                    async with asyncio.timeout(HANDSHAKE_S):
+                        link = await (self._relayed(manager, peer, attempt) if manager else self._direct(peer))
+                        stream = await self._handshake(link, peer, attempt)
+                except (ShoalError, OSError) as error:
+                    route = f"through manager {manager}" if manager else f"at {peer.addr} port {self._port}"
+                    failures.append(f"{route}: {str(error) or 'timed out'}")
+                    if not manager:
+                        self._direct_failed[peer.node_id] = now
+                    continue
+                stack.push_async_exit(attempt.pop_all())
+                return stream
+        self._direct_failed.pop(peer.node_id, None)  # the node is down, which says nothing about firewalls
+        raise Unavailable(f"failed to connect to node {peer.node_id} ({'; '.join(failures[:2]) or 'no address'})")
+
+    async def _direct(self, peer: PeerAddress) -> socket.socket:
+        connection = socket.socket(socket.AF_INET6 if ":" in peer.addr else socket.AF_INET)
+        try:
+            connection.setblocking(False)
+            _detect_silence(connection)
+            async with asyncio.timeout(CONNECT_S):
+                await asyncio.get_running_loop().sock_connect(connection, (peer.addr, self._port))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    async def _relayed(self, manager: str, peer: PeerAddress, stack: AsyncExitStack) -> socket.socket:
+        channel = self._connect_manager(manager)
+        stack.push_async_callback(channel.close)
+        call = call_stream(channel, TUNNEL_RELAY, RelayRequest(node_id=peer.node_id))
+        opened = await anext(await stack.enter_async_context(aclosing(call)), None)
+        if opened is None:
+            raise Unavailable("the manager closed the tunnel")
+        near, far = socket.socketpair()
+        stack.callback(near.close)
+        reader, writer = await asyncio.open_connection(sock=far)
+        stack.callback(writer.close)
+        await stack.enter_async_context(alongside(forward(opened.tunnel_id, channel, reader, writer)))
+        return near
+
+    async def _handshake(self, link: socket.socket, peer: PeerAddress, stack: AsyncExitStack) -> PeerStream:
+        identity = self._identity()
+        stack.callback(link.close)
+        reader, writer = await asyncio.open_connection(
+            sock=link, ssl=tls.context(identity, server=False), server_hostname="", limit=CHUNK_BYTES
+        )
+        stack.callback(_abort, writer)
+        certificate = tls.peer_certificate(writer)
+        stream = PeerStream(reader, writer, tls.node_of(certificate, identity))
+        if stream.peer.node_id != peer.node_id:
+            raise Unauthorized("another node answered")
+        greeting = await stream.receive(PeerGreeting)
+        tls.verify_server(certificate, greeting.intermediates_pem, identity, self._clock.now_ns())
+        return stream
+
+    # --- server -------------------------------------------------------------------------------------------------
+
+    async def _listen(self, host: str) -> socket.socket:
+        everywhere = host in ("", "0.0.0.0", "::") and socket.has_dualstack_ipv6()
+        family = socket.AF_INET6 if everywhere or ":" in host else socket.AF_INET
+        warned = False
+        while True:
+            try:
+                address = ("" if everywhere else host, self._port)
+                listener = socket.create_server(address, family=family, dualstack_ipv6=everywhere)
+            except OSError as error:
+                if not warned:
+                    text = "failed to listen on TCP port %d; volumes and images travel through a manager error=%s"
+                    log.warning(text, self._port, error)
+                warned = True
+                await asyncio.sleep(LISTEN_RETRY_S)
+            else:
+                listener.setblocking(False)
+                return listener
+
+    def _accept(self, connection: socket.socket) -> None:
+        if len(self._handshakes) >= HANDSHAKES_MAX:
+            oldest = next(iter(self._handshakes))
+            del self._handshakes[oldest]
+            oldest.cancel()
+        task = self._owner.spawn(self._serve(connection), name="connection")
+        self._handshakes[task] = None
+        task.add_done_callback(lambda done: self._handshakes.pop(done, None))
+        task.add_done_callback(lambda _: connection.close())
+
+    async def _serve(self, connection: socket.socket) -> None:
+        loop, identity = asyncio.get_running_loop(), self._identity()
+        reader = asyncio.StreamReader(CHUNK_BYTES)
+        protocol = asyncio.StreamReaderProtocol(reader)
+        with suppress(OSError, ShoalError):  # the client reports these
+            async with AsyncExitStack() as stack:
+                async with asyncio.timeout(HANDSHAKE_S):
+                    transport, _ = await loop.connect_accepted_socket(
+                        lambda: protocol, connection, ssl=tls.context(identity, server=True)
+                    )
+                    writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+                    stack.callback(_abort, writer)
+                    stream = PeerStream(reader, writer, tls.node_of(tls.peer_certificate(writer), identity))
+                    await stream.send(PeerGreeting(intermediates_pem=identity.intermediates_pem))
+                    hello = await stream.receive(PeerHello)
+                self._handshakes.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
+                await self._handle(hello.service, stream)
+                # Closing with unread input resets the connection, and the client could lose the response.
+                async with asyncio.timeout(CLOSE_S):
+                    while await reader.read(CHUNK_BYTES):
+                        pass
+
+    async def _handle(self, service: str, stream: PeerStream) -> None:
+        try:
+            if service not in self._handlers:
+                raise NotSupported(f"node {self._identity().node_id} does not serve {service!r}")
+            await self._handlers[service](stream)
+        except ShoalError as error:
+            await stream.fail(error)
+        except Exception:
+            log.exception("peer request failed service=%s peer=%s", service, stream.peer.node_id)
+            await stream.fail(Internal(f"internal error; see the log of node {self._identity().node_id}"))
+        else:
+            await stream.fail(Unavailable(f"node {self._identity().node_id} closed the connection"))
+
+
+def _abort(writer: asyncio.StreamWriter) -> None:
+    writer.transport.abort()
+    writer.close()
+
+
+def _detect_silence(connection: socket.socket) -> None:
+    with suppress(OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 5)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_S * 1000)
