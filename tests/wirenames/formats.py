@@ -69,6 +69,7 @@ FILES_AND_MESSAGES = {
     "log cursor": Cursor,
     "log line": LogLine,
     "node state": state.NodeState,
+    "peer address": peers.PeerAddress,
     "peer failure": peers.PeerFailure,
     "peer greeting": peers.PeerGreeting,
     "peer hello": peers.PeerHello,
