@@ -52,6 +52,7 @@ from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.selftest import SelfTest
 from daemon.swarm.executor import remove_task_containers, task_engine
+from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
 from daemon.system import System
@@ -82,13 +83,17 @@ class Daemon:
         judges = config.authorization_plugins
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
+        self._images = SwarmImages(self._engine, config.data_root / "swarm")
         self._swarm = Swarm(
             config,
-            task_engine(self._engine, self._tunnel_api.reach, options=config.allow_service_options),
+            task_engine(
+                self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
+            ),
             lambda: remove_task_containers(self._engine),
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
+            [self._images.run],
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
@@ -114,9 +119,9 @@ class Daemon:
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
             *overview.routes(self._swarm),
-            *plan.routes(self._swarm, networks),
+            *plan.routes(self._swarm, networks, self._images),
             *node.routes(self._swarm),
-            *service.routes(self._swarm),
+            *service.routes(self._swarm, self._images),
             *secret.routes(self._swarm),
             *task.routes(self._swarm),
             *task_container.routes(self._swarm),

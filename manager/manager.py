@@ -64,6 +64,7 @@ from manager.cron.loop import CronLoop
 from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.dryrun import DryRun
 from manager.forward import LeaderLink
+from manager.images.directory import ImageDirectory
 from manager.leadership import Leadership, Loops
 from manager.logs import ServiceLogs
 from manager.orchestrator.loop import Orchestrator
@@ -353,6 +354,7 @@ class Manager:
             **parts.dispatcher.handlers(),
             **parts.ca.handlers(),
             **parts.tunnels.handlers(),
+            **ImageDirectory(self.store).handlers(),
             RAFT_JOIN: (MANAGERS, self._join),
             RAFT_LEAVE: (MANAGERS, self._leave),
             CONTROL_CALL: (MANAGERS, parts.link.serve),

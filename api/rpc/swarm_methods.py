@@ -32,6 +32,14 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
     UpdateTaskStatusResponse,
 )
+from api.types.imagetransfer import (
+    ImageAccessRequest,
+    ImageAck,
+    ImageSources,
+    NeededImages,
+    NeededImagesRequest,
+    WantedImage,
+)
 from api.types.logs import LogsMessage, LogsPublish, LogsTaken, LogsWanted
 from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import TunnelReceive, TunnelReceived, TunnelSend, TunnelSent
@@ -66,6 +74,10 @@ LOGS_PUBLISH: Final = Method("/shoal.Logs/Publish", LogsPublish, LogsTaken, Shap
 TUNNEL_SEND: Final = Method("/shoal.Visits/Give", TunnelSend, TunnelSent, Shape.EXCHANGE)
 TUNNEL_RECEIVE: Final = Method("/shoal.Visits/Take", TunnelReceive, TunnelReceived, Shape.EXCHANGE)
 TUNNEL_RELAY: Final = Method("/shoal.Tunnels/Relay", RelayRequest, RelayResponse, Shape.SERVER_STREAM)
+
+IMAGES_LOCATE: Final = Method("/shoal.Images/Locate", WantedImage, ImageSources)
+IMAGES_ACCESS: Final = Method("/shoal.Images/CheckAccess", ImageAccessRequest, ImageAck)
+IMAGES_NEEDED: Final = Method("/shoal.Images/Needed", NeededImagesRequest, NeededImages)
 
 CA_GET_ROOT: Final = Method("/shoal.CA/GetRootCA", GetRootCARequest, GetRootCAResponse)
 CA_ISSUE: Final = Method("/shoal.CA/IssueCertificate", IssueCertificateRequest, IssueCertificateResponse)

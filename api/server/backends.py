@@ -168,6 +168,26 @@ class ControlBackend(Protocol):
         ...
 
 
+class ImagePinner(Protocol):
+    """Pins services to images that were built or loaded on this manager."""
+
+    async def pin(
+        self, spec: ServiceSpec, before: Service | None, auth: str, *, local: bool = False, read_back: bool = False
+    ) -> tuple[ServiceSpec, list[str]]:
+        """The spec to store, and warnings for the client.
+
+        Args:
+            before: the service that is updated.
+            local: this manager's image is meant, even if a registry or another node has one of that name.
+            read_back: the client has read the spec from the API, and changed it.
+        """
+        ...
+
+    async def stored(self, spec: ServiceSpec) -> None:
+        """The spec is stored: have its image copied to a second node now."""
+        ...
+
+
 class ClusterBackend(Protocol):
     """This node's membership in a swarm."""
 

@@ -225,6 +225,8 @@ class CreateOptions(msgspec.Struct, frozen=True, kw_only=True):
     """False: the image's declared volumes are directories of the container's root."""
     hidden: bool = False
     """The container is a step of a build, and in no list, count or event."""
+    image_id: str = ""
+    """The image to use, whatever the name in the body stands for on this host."""
     warnings: list[str] = []
     secret_paths: list[str] = msgspec.field(name="handed", default_factory=list)
     """Paths of the secrets and configs of a swarm, put there at each start."""

@@ -264,6 +264,28 @@ class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
     """Name of the task's link on this network, and the kernel's settings for the link."""
 
 
+class PinnedImage(Spec, frozen=True, kw_only=True):
+    """The build that a service's image name stands for, when no registry has the name. Nodes fetch it from each
+    other."""
+
+    id: str = ""
+    """The image's ID: the digest of its configuration."""
+    platforms: dict[str, str] = {}
+    """For a build for several platforms, the image ID of each."""
+    name: str = ""
+    """The name in normal form; empty if the service names the image by its ID."""
+    node_id: str = ""
+    """The manager on which the image was built or loaded."""
+    named_at: int = 0
+    """When the image got its name there."""
+    exact: bool = False
+    """Also nodes that have their own build of the name run this one."""
+
+    @property
+    def images(self) -> list[str]:
+        return list(self.platforms.values()) or [self.id]
+
+
 class TaskSpec(Spec, frozen=True, kw_only=True):
     unserved: ClassVar[Unserved] = {"PluginSpec": (), "Runtime": ("container",)}
 
@@ -274,6 +296,9 @@ class TaskSpec(Spec, frozen=True, kw_only=True):
     networks: list[NetworkAttachmentConfig] = []
     log_driver: Driver | None = None
     force_update: int = 0
+    pinned_image: PinnedImage | None = None
+    """Set by the manager that receives the spec; clients neither send nor see it here. Without a level: an older node
+    ignores it, and looks for the name as it always did."""
 
     @property
     def drivers(self) -> list[tuple[str, str]]:

@@ -164,6 +164,12 @@ class ScalingView(Api, kw_only=True):
     reason: str
 
 
+class PinnedImageView(Api, kw_only=True):
+    id: str
+    node_id: str
+    """The manager on which the image was built or loaded."""
+
+
 class ServiceView(ObjectView, kw_only=True):
     spec: SpecBody
     previous_spec: SpecBody | UnsetType = UNSET
@@ -178,6 +184,8 @@ class ServiceView(ObjectView, kw_only=True):
     """Likewise: the time of the next scheduled run."""
     last_scaling: Annotated[ScalingView | UnsetType, since("1.25")] = UNSET
     """For autoscaled services."""
+    pinned_image: Annotated[PinnedImageView | UnsetType, since("1.25")] = UNSET
+    """For services whose image is in no registry."""
 
 
 class ContainerStatusView(Api, kw_only=True):

@@ -78,10 +78,17 @@ def _addresses(task: Task) -> str:
     return " or ".join(f"docker node update --label-add {name}=ADDRESS NODE" for name in names or ["NAME"])
 
 
+def _image(task: Task) -> str:
+    service, image = task.service_name, task.spec.container_spec.image
+    again = f"build or load {image} on a manager, and run docker service update --force {service} there"
+    if task.spec.pinned_image is not None:
+        return f"start a node that has the image, and upgrade shoald on older nodes; or {again}"
+    login = f"docker service update --with-registry-auth {service}"
+    return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
+
+
 def _always(text: str) -> Callable[[Task], str]:
-    return lambda task: text.format(
-        service=task.service_name, image=task.spec.container_spec.image, or_add_node=_or_add_node(task)
-    )
+    return lambda task: text.format(service=task.service_name, or_add_node=_or_add_node(task))
 
 
 _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
@@ -106,13 +113,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("no port is left", _always("publish ports of your choice, or remove services that have some")),
     ("no ingress network", _always("docker network create --driver overlay --ingress ingress")),
     # from nodes
-    (
-        "No such image",
-        _always(
-            "docker pull {image} on that node tells more; where a login is needed, "
-            "docker service update --with-registry-auth {service}"
-        ),
-    ),
+    ("No such image", _image),
     ("no address here for", _always("keep the task to nodes with that address or interface by a constraint")),
     ("bind source path does not exist", _always("make it on each node that may run the task, or mount a volume")),
     ("out of memory", _always("docker service update --limit-memory with more {service}")),

@@ -21,7 +21,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
-from api.types.swarm import ServiceSpec
+from api.types.swarm import PinnedImage, ServiceSpec
 from daemon.commands.apiclient import request, socket_of
 from daemon.commands.dryrun import Change, DryRun
 from daemon.hosts import DEFAULT_HOST
@@ -122,7 +122,9 @@ def flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     for field in msgspec.structs.fields(spec):
         value = getattr(spec, field.name)
         name = f"{path}.{field.encode_name}".strip(".")
-        if isinstance(value, msgspec.Struct):
+        if isinstance(value, PinnedImage):
+            found[name] = value.id
+        elif isinstance(value, msgspec.Struct):
             found |= flat(value, name)
         elif (value or (value == 0 and field.name == "replicas")) and value != field.default:
             found[name] = msgspec.to_builtins(value)

@@ -6,27 +6,13 @@ import contextlib
 
 from api.errors import Conflict, NotFound
 from daemon.engine import Engine
-from worker.engine.images.store import ImageStore
-from worker.engine.interfaces import ImageView
-from worker.engine.registry.registries import Registries
 from worker.exec.adapter import EngineAdapter, Reach
 from worker.exec.containerconfig import TASK_ID_LABEL
+from worker.exec.images import ImageApi
 
 
-class EngineImages:
-    """Satisfies `worker.exec.images.ImageApi`: the store finds images, registries have new ones."""
-
-    def __init__(self, store: ImageStore, registries: Registries) -> None:
-        self._store = store
-        self.pull = registries.pull
-
-    async def resolve(self, reference: str) -> ImageView:
-        return await self._store.resolve(reference)
-
-
-def task_engine(engine: Engine, reach: Reach, *, options: bool) -> EngineAdapter:
+def task_engine(engine: Engine, images: ImageApi, reach: Reach, *, options: bool) -> EngineAdapter:
     """What runs this node's tasks. For `reach` and `options` see `EngineAdapter`."""
-    images = EngineImages(engine.store, engine.registries)
     adapter = EngineAdapter(engine.containers, images, engine.volumes, engine.networks, reach, options=options)
     engine.containers.secret_mounts.source = adapter.files_of
     return adapter

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.types.levels import Need, need
+from api.types.levels import PEERS_LEVEL, Need, need
 from api.types.objects import Node, Service, SwarmNetwork, Wire
 from manager.controlapi.lookup import hostname
 from manager.labels.validate import needed as needed_by_labels
@@ -43,5 +43,7 @@ def kept(view: View) -> Need:
             Need(1, "an ingress network of its own") if cluster.ingress_removed else Need(),
         ]
     found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
+    if any(service.spec.task_template.pinned_image is not None for service in view.all(Service)):
+        found.append(Need(PEERS_LEVEL, "services whose image is in no registry"))
     found += [need(network.spec) for network in view.all(SwarmNetwork)]
     return max(found, default=Need(), key=lambda each: each.level)

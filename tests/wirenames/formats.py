@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import peers
+from api.types import imagetransfer, peers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -66,6 +66,9 @@ FILES_AND_MESSAGES = {
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,
+    "image blob status": imagetransfer.BlobStatus,
+    "image description": imagetransfer.ImageDescription,
+    "image request": imagetransfer.ImageRequest,
     "log cursor": Cursor,
     "log line": LogLine,
     "node state": state.NodeState,

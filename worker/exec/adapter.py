@@ -23,7 +23,6 @@ from typing import Protocol
 from msgspec import UNSET
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified
-from api.types.auth import decode_auth
 from api.types.container import (
     ContainerInspect,
     ContainerState,
@@ -207,15 +206,16 @@ class EngineAdapter:
         )
         await _require_bind_sources(task)
         await self._networks.require_encryption(endpoints(task))
-        await self._images.ensure(body.image, decode_auth(task.registry_auth))
+        image_id = await self._images.for_task(task)
         # Whole or not at all, also when the task is told to end meanwhile.
-        await to_its_end(self._create(task, body))
+        await to_its_end(self._create(task, body, image_id))
 
-    async def _create(self, task: Task, body: CreateBody) -> None:
+    async def _create(self, task: Task, body: CreateBody, image_id: str) -> None:
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
             secret_paths = [target_path(kind, target) for kind, _, _, target in used(task.spec.container_spec)]
-            response = await self._containers.create(task.name, body, CreateOptions(secret_paths=secret_paths))
+            options = CreateOptions(secret_paths=secret_paths, image_id=image_id)
+            response = await self._containers.create(task.name, body, options)
             try:
                 for network_id, settings in list(endpoints(task).items())[1:]:
                     await self._containers.connect_network(response.id, network_id, settings)

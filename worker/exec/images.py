@@ -3,6 +3,8 @@
 As dockerd's workers do: a registry is asked for every tag before a task starts, so an update of a service follows a
 moved tag. A silent registry keeps no task from starting with a local image. With the variable
 `PREFER_LOCAL` set to 1 in the daemon's environment, a registry is asked only for images that are missing.
+
+A service that is pinned to a build asks no registry: its image comes from other nodes (`worker.distribution`).
 """
 
 from __future__ import annotations
@@ -17,7 +19,9 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from api.errors import NotFound, ShoalError
-from api.types.auth import AuthConfig
+from api.types.auth import AuthConfig, decode_auth
+from api.types.objects import Task
+from api.types.swarm import PinnedImage
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +47,14 @@ class ImageApi(Protocol):
         """`progress` is called after the registry has resolved the name, and on during the download."""
         ...
 
+    async def pull_missing(self, reference: str, auth: AuthConfig | None) -> None:
+        """As `pull`; while the registry is down, other nodes provide the image."""
+        ...
+
+    async def pinned(self, reference: str, pin: PinnedImage) -> str:
+        """Get the image that a service is pinned to; returns the ID of the image to run."""
+        ...
+
 
 class _Lookup(msgspec.Struct):
     """`until`: not to be asked again before; seconds of the clock."""
@@ -59,6 +71,14 @@ class TaskImages:
         self._monotonic = monotonic
         self._lookups: dict[str, _Lookup] = {}
 
+    async def for_task(self, task: Task) -> str:
+        """Returns when the task's image is here: its ID for a pinned image, else "". Raises as `ensure`."""
+        reference, pin = task.spec.container_spec.image, task.spec.pinned_image
+        if pin is not None:
+            return await self._images.pinned(reference, pin)
+        await self.ensure(reference, decode_auth(task.registry_auth))
+        return ""
+
     async def ensure(self, reference: str, auth: AuthConfig | None) -> None:
         """Returns when the image is here. Raises NotFound with Docker's text and why the pull failed."""
         try:
@@ -72,7 +92,7 @@ class TaskImages:
     async def _pull(self, reference: str, auth: AuthConfig | None, absent: NotFound) -> None:
         log.info("pulling image=%s", reference)
         try:
-            await self._images.pull(reference, auth, None)
+            await self._images.pull_missing(reference, auth)
         except ShoalError as error:
             raise NotFound(f"{absent.message} ({error.message})") from error
 

@@ -56,6 +56,7 @@ def _with_defaults(body: SpecBody) -> SpecBody:
 
 def task_spec(spec: TaskSpec) -> SpecBody:
     body = plain(spec)
+    body.pop("PinnedImage", None)
     container = body.setdefault("ContainerSpec", {})
     container["Isolation"] = "default"
     if spec.container_spec.privileges is not None:

@@ -55,6 +55,7 @@ from api.types.swarm_views import (
     ManagerStatusView,
     NodeStatusView,
     NodeView,
+    PinnedImageView,
     PlatformView,
     PluginView,
     PortStatusView,
@@ -181,6 +182,7 @@ def service_view(
             return specs.service_spec(spec, defaults=defaults)
         return _with_defaults(service_spec_body(spec)) if defaults else service_spec_body(spec)
 
+    pin = service.spec.task_template.pinned_image
     return ServiceView(
         **head(service.id, service.meta),
         spec=shown(service.spec, defaults=defaults),
@@ -192,6 +194,7 @@ def service_view(
         waiting=[_waiting(each) for each in waiting] or UNSET,
         next_run=UNSET if next_run is None else rfc3339nano(next_run),
         last_scaling=UNSET if service.last_scaling is None else _scaling(service.last_scaling),
+        pinned_image=UNSET if pin is None else PinnedImageView(id=pin.id, node_id=pin.node_id),
     )
 
 
@@ -240,6 +243,7 @@ def _with_defaults(body: SpecBody) -> SpecBody:
 
 def task_spec_body(spec: TaskSpec) -> SpecBody:
     body = plain(spec)
+    body.pop("PinnedImage", None)
     container = body.setdefault("ContainerSpec", {})
     for shown, mount in zip(container.get("Mounts", []), spec.container_spec.mounts, strict=True):
         shown["Type"] = mount.type

@@ -10,8 +10,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
-from api.server.backends import ClusterBackend, ControlBackend
-from api.server.http import Route, decode_json, read_json, reply
+from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
+from api.server.http import Route, decode_json, flag, read_json, reply
 from api.server.routers.network import checked_create
 from api.server.routers.service import warnings_of
 from api.types.network import NetworkCreate
@@ -29,21 +29,23 @@ class NetworkPlanner(Protocol):
         ...
 
 
-def routes(backend: ClusterBackend, networks: NetworkPlanner) -> list[Route]:
+def routes(backend: ClusterBackend, networks: NetworkPlanner, images: ImagePinner) -> list[Route]:
     """The routes of this area."""
 
     async def plan(request: web.Request) -> web.StreamResponse:
         control = backend.control()
         changes = (await read_json(request, PlanRequest)).changes
-        planner = _Planner(request, await control.dry_run(), networks)
+        planner = _Planner(request, await control.dry_run(), networks, images)
         return reply(request, [await planner.result(change) for change in changes])
 
     return [Route("POST", "/swarm/plan", plan)]
 
 
 class _Planner:
-    def __init__(self, request: web.Request, sandbox: ControlBackend, networks: NetworkPlanner) -> None:
-        self._request, self._sandbox, self._networks = request, sandbox, networks
+    def __init__(
+        self, request: web.Request, sandbox: ControlBackend, networks: NetworkPlanner, images: ImagePinner
+    ) -> None:
+        self._request, self._sandbox, self._networks, self._images = request, sandbox, networks, images
         self._ids: dict[str, str] = {}
         """The IDs of new secrets and configs in the sandbox, by the client's IDs."""
 
@@ -78,14 +80,15 @@ class _Planner:
             await sandbox.remove_service(change.ref)
             return
         spec = self._with_ids(self._body(change, ServiceSpec))
-        if change.verb == "create":
+        before = None if change.verb == "create" else await sandbox.get_service(change.ref)
+        spec, warnings = await self._images.pin(spec, before, "", local=flag(self._request, "localImage"))
+        if before is None:
             await sandbox.create_service(spec)
         else:
-            before = await sandbox.get_service(change.ref)
             await sandbox.update_service(change.ref, spec, before.meta.version)
             after = await sandbox.get_service(change.ref)
             result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
-        result.warnings = warnings_of(sandbox, spec) or []
+        result.warnings = warnings_of(sandbox, spec, warnings) or []
 
     async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:
         sandbox = self._sandbox

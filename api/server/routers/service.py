@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 
+import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.backends import ClusterBackend, ControlBackend
+from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
 from api.server.convert.swarm import service_view
-from api.server.http import Route, empty, filters, flag, is_first, read_json, reply, text, version_of
+from api.server.http import Route, body_of, empty, filters, flag, is_first, read_json, reply, text, version_of
 from api.server.queries import boolean, required_version
+from api.server.requestkeys import BODY
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
 from api.types.swarm import ServiceSpec
@@ -36,11 +39,18 @@ def _auth(request: web.Request) -> str:
         return ""
 
 
-def warnings_of(control: ControlBackend, spec: ServiceSpec) -> list[str] | None:
-    return [*filter(None, [start_first_warning(spec)]), *control.warnings(spec)] or None
+def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
+    return [*filter(None, [start_first_warning(spec)]), *control.warnings(spec), *more] or None
 
 
-def routes(backend: ClusterBackend) -> list[Route]:
+async def _was_read_back(request: web.Request) -> bool:
+    """Whether the client sends a spec that it has inspected, as `docker service scale` does, and not one that it has
+    made from a file. Responses of API 1.25 and later name the runtime; stack files do not, and need such a version."""
+    template = msgspec.json.decode(await body_of(request)).get("TaskTemplate")
+    return is_first(request) or (isinstance(template, dict) and bool(template.get("Runtime")))
+
+
+def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
     """The routes of this area."""
 
     async def list_services(request: web.Request) -> web.StreamResponse:
@@ -53,9 +63,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        spec = await read_json(request, ServiceSpec)
-        service_id = await control.create_service(spec, _auth(request))
-        return reply(request, ServiceCreated(id=service_id, warnings=warnings_of(control, spec)), status=201)
+        spec, auth = await read_json(request, ServiceSpec), _auth(request)
+        spec, warnings = await images.pin(spec, None, auth, local=flag(request, "localImage"))
+        service_id = await control.create_service(spec, auth)
+        await images.stored(spec)
+        return reply(request, ServiceCreated(id=service_id, warnings=warnings_of(control, spec, warnings)), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -85,15 +97,23 @@ def routes(backend: ClusterBackend) -> list[Route]:
             raise InvalidArgument(
                 "unsupported registryAuthFrom value", once=f"unsupported registryAuthFrom value: {login_from}"
             )
+        request[BODY] = await body_of(request)
         spec = await read_json(request, ServiceSpec)
         back, auth = roll_back == "previous", _auth(request)
         if login_from == "previous-spec" and not auth and not is_first(request):
             before = await control.get_service(request.match_info["id"])
             if before.previous_spec is None:
                 raise InvalidArgument("service does not have a previous spec")
+        warnings: list[str] = []
+        if not back:
+            before = await control.get_service(request.match_info["id"])
+            local, read_back = flag(request, "localImage"), await _was_read_back(request)
+            spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back)
         await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
+        if not back:
+            await images.stored(spec)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):
-            return reply(request, ServiceUpdated(warnings=None if back else warnings_of(control, spec)))
+            return reply(request, ServiceUpdated(warnings=None if back else warnings_of(control, spec, warnings)))
         return empty(200)
 
     async def promote(request: web.Request) -> web.StreamResponse:

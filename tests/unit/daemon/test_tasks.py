@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from daemon.swarm.executor import EngineImages
 from tests.unit.images.archives import TestImage, digest_of, files, two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
+from worker.distribution.taskimages import TaskImageSource
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.exec import images
@@ -43,7 +43,7 @@ async def test_a_tag_that_has_moved_is_followed_though_the_download_takes_long(
     monkeypatch.setattr(images, "ASK_S", ASK_S)
     now = 100.0
     registries = Registries(host.store, RegistryConfig(retry_delay_s=2 * ASK_S))
-    tasks = TaskImages(EngineImages(host.store, registries), lambda: now)
+    tasks = TaskImages(TaskImageSource(host.store, registries), lambda: now)
     name = f"{registry.host}/team/app:v1"
     old, new = two_layers(), TestImage([files({"new": b"1"})])
     registry.add("team/app", "v1", old)

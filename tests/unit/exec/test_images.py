@@ -28,6 +28,9 @@ class Store:
             raise NotFound(f"No such image: {reference}")
         return None
 
+    async def pull_missing(self, reference: str, auth: AuthConfig | None) -> None:
+        await self.pull(reference, auth)
+
     async def pull(self, reference: str, auth: AuthConfig | None = None, progress: Any = None) -> str:
         self.pulls.append(reference)
         await asyncio.sleep(self.answers_after)

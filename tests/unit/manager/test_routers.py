@@ -90,8 +90,17 @@ class Client:
         return int(status.split()[1]), dict(line.split(": ", 1) for line in given), json.loads(rest) if rest else None
 
 
+class NoLocalImages:
+    async def pin(self, spec: Any, before: Any, auth: str, **_: bool) -> tuple[Any, list[str]]:
+        return spec, []
+
+    async def stored(self, spec: Any) -> None:
+        pass
+
+
 async def serve(host: Host, path: Path) -> App:
-    app = App([route for area in (swarm, node, service, task) for route in area.routes(host)], server_name="Shoal/test")
+    routes = [route for area in (swarm, node, task) for route in area.routes(host)]
+    app = App([*routes, *service.routes(host, NoLocalImages())], server_name="Shoal/test")
     app.add_listener(await asyncio.get_running_loop().create_unix_server(app.protocol_factory(), str(path)))
     return app
 

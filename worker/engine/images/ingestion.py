@@ -59,6 +59,7 @@ class LayerStore(Protocol):
         brought: bool,
         platform: str,
         documents: Sequence[str],
+        for_tasks: bool,
     ) -> str: ...
 
 
@@ -128,6 +129,7 @@ class Ingestion:
         brought: bool = False,
         platform: str = "",
         documents: Sequence[str] = (),
+        for_tasks: bool = False,
     ) -> str:
         """Make the image known; durable on return, unless the build that needs the image writes it down at its end
         (`ImageStore.write_down`). Returns its id.
@@ -139,6 +141,7 @@ class Ingestion:
             brought: the image came with its names; nobody has tagged the image here.
             platform: the names are those of an index, which has the image for this platform.
             documents: blobs that go along with the names; see `ReferenceRecord`.
+            for_tasks: see `ImageRecord`. An image that a user has asked for before stays the user's.
 
         Raises InvalidArgument if the configuration names other layers.
         """
@@ -156,4 +159,5 @@ class Ingestion:
             brought=brought,
             platform=platform,
             documents=documents,
+            for_tasks=for_tasks,
         )

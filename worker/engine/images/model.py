@@ -40,6 +40,17 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """Removed by force while a container held the image: gone from every list, kept until the last holder lets go."""
     built: bool = False
     """Made by a build step on this host. Later builds may reuse the image for the same step."""
+    brought_ns: int = 0
+    """When a user last loaded or pulled the image."""
+    for_tasks: bool = False
+    """Only tasks of a swarm have asked for the image, so garbage collection may remove it. A user's pull, load, build
+    or tag clears this."""
+    unused_since_ns: int = 0
+    """Since when no service or container has needed an image `for_tasks`; 0 while one does."""
+    manifest: bytes = b""
+    """Of an image that a task pulled without an index. Other nodes verify the image's digest with it."""
+    pinned_as: tuple[str, ...] = ()
+    """The names under which this node has pinned services to the image."""
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
@@ -296,6 +307,13 @@ class Index:
             for image in images.values()
             if image != self.references[name]
         }
+
+    def collectable(self, image_id: str) -> bool:
+        """Whether only tasks have asked for the image, and no container, build or user's name depends on it."""
+        record = self.images.get(image_id)
+        if record is None or not record.for_tasks or self.holds.get(image_id) or self.children(image_id):
+            return False
+        return not any(image_id in images.values() for images in self.platforms.values())
 
     def references_of(self, image_id: str) -> list[Reference]:
         """All names of an image, sorted."""

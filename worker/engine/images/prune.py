@@ -52,9 +52,12 @@ class Pruner:
 
     async def _prune(self, wanted: Pruning, *, tagged: bool) -> ImagePruneReport:
         index = self._store.index
+        needed = await self._store.needed_by_services() if self._store.needed_by_services is not None else ()
         sizes = {chain: layer.size for chain, layer in index.layers.items()}
         gone: list[ImageRemoved] = []
         for image in unused(index, wanted, tagged=tagged):
+            if image in needed:
+                continue
             references = index.references_of(image)
             if self._store.pins[image] or (not tagged and any(one.tag for one in references)):
                 continue  # a build stands on the image, or the image has a new tag

@@ -11,9 +11,10 @@ import asyncio
 import contextlib
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -72,6 +73,8 @@ class ImageStore:
         self._events = events
         self._clock = clock
         self.container_running: Callable[[str], bool] = container_running or (lambda _holder: True)
+        self.needed_by_services: Callable[[], Awaitable[Collection[str]]] | None = None
+        """Returns the images that a prune must keep, because services are pinned to them."""
         self.blobs = BlobStore(data_root / "blobs")
         self.layers = LayerStore(data_root / "layers")
         self.index = Index()
@@ -213,6 +216,7 @@ class ImageStore:
         brought: bool,
         platform: str,
         documents: Sequence[str],
+        for_tasks: bool,
     ) -> str:
         """Write an image and its names; see `Ingestion.register`."""
         image = await ingestion.put(raw)
@@ -220,14 +224,18 @@ class ImageStore:
             await self.disk.run(self._sync)
             faultpoint.reach("image.synced")
         async with self._change:
-            old = self.index.images.get(image)
+            old, now = self.index.images.get(image) or ImageRecord(id=image, for_tasks=True), self._clock.now_ns()
             named = [str(reference) for reference in references]
-            record = ImageRecord(
-                id=image,
+            record = msgspec.structs.replace(
+                old,
                 chains=tuple(layer.chain for layer in ingestion.layers),
-                parent=parent or (old.parent if old is not None else ""),
-                tagged_ns=self._clock.now_ns() if named and not brought else (old.tagged_ns if old is not None else 0),
-                built=built or (old is not None and old.built),
+                parent=parent or old.parent,
+                tagged_ns=now if named and not brought else old.tagged_ns,
+                removed=False,
+                built=built or old.built,
+                brought_ns=now if brought and not for_tasks else old.brought_ns,
+                for_tasks=for_tasks and old.for_tasks,
+                unused_since_ns=0,
             )
             behind = self._joined(named, image, platform, documents)
             others = [
@@ -358,10 +366,13 @@ class ImageStore:
                     raise no_such_image(image)
             await self._point(reference, behind)
 
-    async def _point(self, target: Reference, behind: ReferenceRecord) -> None:
+    async def _point(self, target: Reference, behind: ReferenceRecord, *, for_tasks: bool = False) -> None:
         images = {behind.image, *behind.platforms.values()}
         now = self._clock.now_ns()
-        records = [msgspec.structs.replace(self.index.images[image], tagged_ns=now) for image in sorted(images)]
+        records = [
+            msgspec.structs.replace(record, tagged_ns=now, for_tasks=record.for_tasks and for_tasks)
+            for record in map(self.index.images.__getitem__, sorted(images))
+        ]
         changes = [Put(IMAGES, record.id, record) for record in records]
         await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
         old = self.index.blobs_of(str(target))
@@ -369,6 +380,22 @@ class ImageStore:
         self.statements.drop(old)
         for record in records:
             self.index.change_image(record)
+
+    async def name_for_tasks(self, target: Reference, image: str) -> None:
+        """Name an image that a task has fetched, unless the name belongs to a user's image."""
+        async with self._change:
+            holders = [self.index.images[each] for each in self.index.images_of(str(target))]
+            record = self.index.images.get(image)
+            if record is not None and record.for_tasks and all(each.for_tasks and each.id != image for each in holders):
+                await self._point(target, ReferenceRecord(image=image), for_tasks=True)
+
+    async def amend(self, image: str, **fields: Any) -> None:
+        """Change fields of an image's record, if the image exists."""
+        async with self._change:
+            old = self.index.images.get(image)
+            if old is not None and (record := msgspec.structs.replace(old, **fields)) != old:
+                await self._writeback.write(Put(IMAGES, image, record), happened=True)
+                self.index.change_image(record)
 
     async def set_parent(self, image: str, parent: str) -> None:
         """Record an image's parent from an archive, unless this parent is impossible."""
@@ -430,6 +457,19 @@ class ImageStore:
         gone: Sequence[str] = [*plan.delete, *reversed(layers)]
         untagged = [ImageRemoved(untagged=reference.familiar()) for reference in plan.untag]
         return untagged + [ImageRemoved(deleted=digest) for digest in gone]
+
+    async def remove_task_image(self, image: str) -> bool:
+        """Remove an image with its names, if only tasks have asked for it and nothing uses it. Returns whether it was
+        removed."""
+        async with self._change:
+            if self.pins[image] or not self.index.collectable(image):
+                return False
+            names, attributes = self.index.references_of(image), self.attributes(image, image)
+            await self._apply(names, [image])
+        await self.collect()
+        for action in [*["untag"] * len(names), "delete"]:
+            self._events.publish("image", action, image, attributes)
+        return True
 
     async def remove_platform(self, text: str, image: str, *, force: bool) -> list[ImageRemoved]:
         """Remove an image from those of several platforms behind a name, and the image itself if nobody else needs it.

@@ -21,7 +21,7 @@ from worker.engine.images.model import LayerRecord
 from worker.engine.images.progress import Report, state, step
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.interfaces import BlobStore, Reader
+from worker.engine.registry.interfaces import BlobSource, Reader
 from worker.engine.registry.responses import RegistryError
 
 _PROGRESS_INTERVAL_S = 0.1
@@ -38,7 +38,7 @@ class LayerFetcher:
 
     async def fetch(
         self,
-        content_store: BlobStore,
+        content_store: BlobSource,
         ingestion: Ingestion,
         layers: Sequence[Descriptor],
         diff_ids: Sequence[str],
@@ -68,7 +68,7 @@ class LayerFetcher:
         ingestion.layers += [task.result() for task in unpacked]
 
     async def fetch_in_turn(
-        self, content_store: BlobStore, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
+        self, content_store: BlobSource, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
     ) -> None:
         """Download in parallel, and unpack in turn: only an unpacked layer determines the name of the next."""
         async with self._transfer(content_store, ingestion, report) as transfer:
@@ -79,7 +79,7 @@ class LayerFetcher:
 
     @contextlib.asynccontextmanager
     async def _transfer(
-        self, content_store: BlobStore, ingestion: Ingestion, report: Report
+        self, content_store: BlobSource, ingestion: Ingestion, report: Report
     ) -> AsyncIterator[_Transfer]:
         """Waits at the end for all that was begun. Raises the first error."""
         group, slots = asyncio.TaskGroup(), asyncio.Semaphore(self._config.downloads)
@@ -101,7 +101,7 @@ class _Transfer:
         store: ImageStore,
         downloading: WeakValueDictionary[str, asyncio.Lock],
         slots: asyncio.Semaphore,
-        content_store: BlobStore,
+        content_store: BlobSource,
         ingestion: Ingestion,
         report: Report,
         group: asyncio.TaskGroup,

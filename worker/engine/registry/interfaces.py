@@ -13,18 +13,22 @@ class Reader(Protocol):
     async def read(self, n: int = -1) -> bytes: ...
 
 
-class BlobStore(Protocol):
-    """Storage for the layers of caches, such as GitHub's cache service (`ghaclient.ActionsCache`)."""
+class BlobSource(Protocol):
+    """Where layers are downloaded from."""
 
     def open_blob(self, digest: str, offset: int) -> AbstractAsyncContextManager[tuple[Reader, int]]: ...
+
+    async def retried(self, work: Callable[[], Awaitable[T]]) -> T: ...
+
+
+class BlobStore(BlobSource, Protocol):
+    """Storage for the layers of caches, such as GitHub's cache service (`ghaclient.ActionsCache`)."""
 
     async def has_blob(self, digest: str) -> bool: ...
 
     async def upload(
         self, digest: str, size: int, content: Callable[[], AsyncIterator[bytes]], elsewhere: str = ""
     ) -> bool: ...
-
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T: ...
 
 
 class ContentStore(BlobStore, Protocol):

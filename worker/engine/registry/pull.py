@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import TypeVar
 
@@ -38,6 +39,8 @@ from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import explain
 
 T = TypeVar("T")
+KEPT_MANIFEST_MAX = 64 << 10
+"""A manifest of this size describes some 300 layers."""
 
 
 class ResolvedImage(msgspec.Struct, frozen=True):
@@ -52,6 +55,11 @@ class ResolvedImage(msgspec.Struct, frozen=True):
     platform: str = ""
     """The platform of the image in the index; "" without an index."""
     index: Indexed | None = None
+    raw_manifest: bytes = b""
+
+
+Prefetch = Callable[[ResolvedImage], AbstractAsyncContextManager[object]]
+"""Gets layers of an image from elsewhere, and keeps them in the store during the block."""
 
 
 class Puller:
@@ -73,12 +81,15 @@ class Puller:
         platform: Platform | None = None,
         *,
         named: bool = True,
+        task: Prefetch | None = None,
     ) -> str:
         """Pull by tag or digest; returns the image id. An image for a single platform is taken whatever `platform`
         says, and stays; the error names its platform.
 
         `named`: give the image its name. Otherwise a build writes it down (`Ingestion.register`), it becomes a part of
         the name only if the name stands for the same index already, and the caller judges the platform.
+
+        `task`: the pull is a task's (`ImageRecord.for_tasks`), and asks there for layers before the registry.
 
         Raises: NotFound (unknown, no access, or of another platform), Upstream (registry unreachable or broken),
         InvalidArgument (damaged or wrong content). Nothing of the image is left then.
@@ -92,7 +103,11 @@ class Puller:
                         self._begin(reference, report)
                         return self._finish(reference, *here, "Image is up to date", report)
                     found = await self._find(repository, reference.digest or reference.tag, platform or HOST)
-                    image = await self._fetch(repository, reference, found, report, named=named)
+                    self._begin(reference, report)
+                    async with task(found) if task is not None else nullcontext():
+                        image = await self._fetch(
+                            repository, reference, found, report, named=named, for_tasks=task is not None
+                        )
             except Upstream as error:
                 # A mirror's clear "there is no such image" says more than a later "no route to host".
                 refused = self._worse(refused, explain(error, reference))
@@ -119,6 +134,20 @@ class Puller:
                 return found.image, found.digest
 
         return await self.at_any_endpoint(reference, auth, ask)
+
+    async def exists(self, reference: Reference, auth: AuthConfig | None) -> bool:
+        """Whether the registry or a mirror says that it has the name. Costs nothing where pulls are counted."""
+
+        async def ask(opened: Callable[[], Repository]) -> bool:
+            async with opened() as repository:
+                if not await repository.digest_of(reference.digest or reference.tag):
+                    raise NotFound(f"manifest for {reference.familiar()} not found")
+                return True
+
+        try:
+            return await self.at_any_endpoint(reference, auth, ask)
+        except ShoalError:
+            return False
 
     async def at_any_endpoint(
         self, reference: Reference, auth: AuthConfig | None, ask: Callable[[Callable[[], Repository]], Awaitable[T]]
@@ -202,12 +231,19 @@ class Puller:
         if manifest.config.size > limits.CONFIG_MAX:
             raise InvalidArgument(f"image configuration is larger than {limits.CONFIG_MAX} bytes")
         config = await content_store.small_blob(manifest.config.digest, limits.CONFIG_MAX)
-        return replace(resolved_image(manifest, config, digest, where, artifact=bool(self._artifact)), index=index)
+        found = resolved_image(manifest, config, digest, where, artifact=bool(self._artifact))
+        return replace(found, index=index, raw_manifest=raw)
 
     async def _fetch(
-        self, repository: Repository, reference: Reference, found: ResolvedImage, report: Report, *, named: bool
+        self,
+        repository: Repository,
+        reference: Reference,
+        found: ResolvedImage,
+        report: Report,
+        *,
+        named: bool,
+        for_tasks: bool,
     ) -> str:
-        self._begin(reference, report)
         index = self._store.index
         names = [*([reference] if reference.tag else []), reference.with_digest(found.digest)]
         here = [index.images_of(str(name)) for name in names]
@@ -232,7 +268,10 @@ class Puller:
                     brought=True,
                     platform=found.platform,
                     documents=documents,
+                    for_tasks=for_tasks,
                 )
+        if for_tasks and found.index is None and len(found.raw_manifest) <= KEPT_MANIFEST_MAX:
+            await self._store.amend(found.image_id, manifest=found.raw_manifest)
         if not named and found.platform:
             await self._store.join(names, found.image_id, found.platform)
         outcome = "Image is up to date" if had_tag else "Downloaded newer image"

@@ -21,7 +21,7 @@ from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.distribution import distribution
 from worker.engine.registry.interfaces import ContentStore
 from worker.engine.registry.login import log_in
-from worker.engine.registry.pull import Puller
+from worker.engine.registry.pull import Prefetch, Puller
 from worker.engine.registry.push import Pusher, refers_to
 from worker.engine.registry.search import search
 
@@ -52,6 +52,11 @@ class Registries:
         Raises: InvalidArgument, NotFound, Upstream. Cancellation stops the downloads and keeps nothing.
         """
         return await self._pull(image_reference.parse(reference).tagged(), auth, progress or silent, platform)
+
+    async def pull_for_task(self, reference: str, auth: AuthConfig | None, progress: Report, prefetch: Prefetch) -> str:
+        """As `pull`, for a task of a swarm; see `Puller.pull`."""
+        with self.pulls.timed():
+            return await self.puller.pull(image_reference.parse(reference).tagged(), auth, progress, task=prefetch)
 
     async def fetch(self, reference: str, auth: AuthConfig | None, progress: Report, platform: Platform) -> str:
         """Pull one image for a platform, as `pull` does, but leave names as they are; returns its id.
@@ -87,7 +92,9 @@ class Registries:
         self, reference: Reference, auth: AuthConfig | None, report: Report, platform: Platform | None
     ) -> str:
         with self.pulls.timed():
-            return await self.puller.pull(reference, auth, report, platform)
+            image = await self.puller.pull(reference, auth, report, platform)
+        await self.store.amend(image, for_tasks=False)
+        return image
 
     async def push(
         self,

@@ -66,7 +66,7 @@ class Creator:
         if not body.image:
             raise InvalidArgument("No image specified: Image is empty")
         host, warnings = await self._settings(body)
-        image = await self._image(body.image, options.platform, warnings)
+        image = await self._image(options.image_id or body.image, options.platform, warnings)
         warnings += options.warnings
         config = merge_config(body, image.config if options.image_volumes else {**image.config, "Volumes": None})
         if config.domainname and host.uts_mode == "host":

@@ -1,0 +1,117 @@
+"""Pins a service to an image that was built or loaded on this manager, unless a registry has the image's name."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import NotSupported, ShoalError
+from api.types.auth import decode_auth
+from api.types.imagetransfer import SYNC_SERVICE, ImageAck
+from api.types.objects import Node, Service
+from api.types.peers import PeerAddress
+from api.types.swarm import PinnedImage, ServiceSpec
+from base.supervise import TaskOwner
+from daemon.swarm.node import SwarmMember
+from manager.controlapi.lookup import hostname
+from manager.images import pins, placement
+from manager.spec.peers import address_of, has_peer_channel
+from worker.distribution import local as local_images
+from worker.engine.images.reference import Reference
+from worker.engine.images.store import ImageStore
+from worker.engine.registry.registries import Registries
+from worker.exec.images import PREFER_LOCAL
+
+log = logging.getLogger(__name__)
+
+REGISTRY_S: Final = 3.0
+"""A registry that has not answered within this time counts as one that does not have the name."""
+NOTIFY_S: Final = 30.0
+
+
+class ImagePins:
+    """Satisfies `api.server.backends.ImagePinner` for one membership."""
+
+    def __init__(self, store: ImageStore, registries: Registries, member: SwarmMember, owner: TaskOwner) -> None:
+        self._store = store
+        self._registries = registries
+        self._member = member
+        self._owner = owner
+
+    async def pin(
+        self, spec: ServiceSpec, before: Service | None, auth: str, *, local: bool = False, read_back: bool = False
+    ) -> tuple[ServiceSpec, list[str]]:
+        if before is not None and read_back and not local and pins.leaves_tasks_alone(before.spec, spec):
+            return pins.with_pin(spec, before.spec.task_template.pinned_image), []
+        image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
+        name, current = local_images.parsed(image), _pin_of(before, image)
+        build = local_images.local_build(self._store.index, image, own_id)
+        pin = pins.choose(current, replace(build, exact=True) if build is not None and local else build)
+        if pin is None:
+            return pins.with_pin(spec, None), []
+        login = auth or (before.registry_auth if before is not None else "")
+        if pin.name and name is not None and not local and await self._in_registry(name, login):
+            warning = f"image {image} is in a registry, so tasks run the registry's image and not the local build. "
+            return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"]
+        old = [node for node in self._nodes() if not has_peer_channel(node) and node.id != own_id]
+        managers = [node for node in old if node.manager_status is not None]
+        if managers and current is None:
+            reason = f"image {image} is not sent to other nodes: {_names(managers)} runs an older release"
+            if local:
+                raise NotSupported(f"{reason}. Upgrade all managers first")
+            return pins.with_pin(spec, None), [f"{reason}. Upgrade all managers, or push the image to a registry"]
+        old = [node for node in old if node.description is not None]
+        warning = f"image {image} cannot be sent to {_names(old)}, which runs an older release. Upgrade shoald there"
+        return pins.with_pin(spec, pin), [warning] if old else []
+
+    async def _in_registry(self, name: Reference, auth: str) -> bool:
+        if os.environ.get(PREFER_LOCAL) == "1":
+            return False
+        try:
+            async with asyncio.timeout(REGISTRY_S):
+                return await self._registries.puller.exists(name, decode_auth(auth))
+        except TimeoutError:
+            return False
+
+    def _nodes(self) -> list[Node]:
+        manager = self._member.manager
+        return manager.store.view().all(Node) if manager is not None else []
+
+    async def stored(self, spec: ServiceSpec) -> None:
+        pin, manager = spec.task_template.pinned_image, self._member.manager
+        if pin is None or manager is None:
+            return
+        own_id = self._member.identity.node_id
+        for each in pin.images:
+            record = self._store.index.images.get(each)
+            if record is not None and not record.for_tasks:
+                await self._store.amend(each, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
+        nodes = placement.available(manager.store.view())
+        keepers = placement.keepers(pin, nodes)
+        for node in nodes:
+            if node.id in keepers and node.id != own_id:
+                self._owner.spawn(self._notify(address_of(node)), name="notify")
+
+    async def _notify(self, address: PeerAddress) -> None:
+        try:
+            async with asyncio.timeout(NOTIFY_S), self._member.peers.connect(address, SYNC_SERVICE) as stream:
+                await stream.receive(ImageAck)
+        except (ShoalError, TimeoutError) as error:  # the node also asks periodically
+            log.debug("failed to notify a node of a new image node=%s error=%s", address.node_id, error)
+
+
+def _pin_of(service: Service | None, image: str) -> PinnedImage | None:
+    """The service's pin, if `image` is the name that it has now."""
+    if service is None:
+        return None
+    template = service.spec.task_template
+    old = template.container_spec.image
+    return template.pinned_image if (local_images.parsed(old) or old) == (local_images.parsed(image) or image) else None
+
+
+def _names(nodes: list[Node]) -> str:
+    return ", ".join(hostname(node) or node.id for node in nodes)

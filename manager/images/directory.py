@@ -1,0 +1,89 @@
+"""The leader's responses to nodes about images: where to fetch one, who may fetch it, and which ones are needed.
+
+All but the order of recent downloads follows from the store, so a new leader has nothing to rebuild.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from api.errors import Forbidden
+from api.rpc.methods import Method
+from api.rpc.server import Handler, Peer
+from api.rpc.swarm_methods import IMAGES_ACCESS, IMAGES_LOCATE, IMAGES_NEEDED, NODES
+from api.types.imagetransfer import (
+    ImageAccessRequest,
+    ImageAck,
+    ImageSource,
+    ImageSources,
+    NeededImages,
+    NeededImagesRequest,
+    WantedImage,
+)
+from base.clock import NS
+from manager.controlapi.lookup import hostname
+from manager.images import placement
+from manager.spec.peers import address_of
+from manager.store.store import Store
+
+FAN_OUT: Final = 4
+"""Nodes that download an image at the same time form a tree, in which each node serves at most so many others."""
+REMEMBERED_NS: Final = 600 * NS
+
+
+class ImageDirectory:
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._downloads: dict[WantedImage, dict[str, int]] = {}
+        """The tickets of recent downloads by node, the oldest first."""
+        self._ticket = 0
+
+    def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
+        """For `api.rpc.server.service`."""
+        return {
+            IMAGES_LOCATE: (NODES, self.locate),
+            IMAGES_ACCESS: (NODES, self.check_access),
+            IMAGES_NEEDED: (NODES, self.needed),
+        }
+
+    async def locate(self, image: WantedImage, peer: Peer) -> ImageSources:
+        """Raises Forbidden for an image that the node does not need."""
+        self._check(peer.node_id, image)
+        view = self._store.view()
+        nodes = {node.id: node for node in placement.available(view) if node.id != peer.node_id}
+        earlier = [node_id for node_id in self._begin(image, peer.node_id) if node_id in nodes]
+        keepers, runners = placement.keepers_of(view, image), placement.runners(view, image)
+        managers = [node.id for node in nodes.values() if node.role == "manager"]
+        tree = [*keepers[:1], *earlier]
+        parent = [tree[(len(tree) - 1) // FAN_OUT]] if tree and image.id else []
+        # Any node may have the last copy of a pinned image. An image of a registry is not worth asking them all.
+        order = [*parent, *keepers, *runners, *earlier, *(managers if image.reference else nodes)]
+        trusted = {*managers, *(runners if "@" not in image.reference else ())}
+        sources = [
+            ImageSource(address=address_of(node), hostname=hostname(node), trusted=node.id in trusted)
+            for node_id in dict.fromkeys(order)
+            if (node := nodes.get(node_id)) is not None
+        ]
+        return ImageSources(sources=sources, ticket=self._ticket)
+
+    def _begin(self, image: WantedImage, node_id: str) -> list[str]:
+        """Give a download the next ticket. Returns the nodes that began to download the image before."""
+        self._ticket = max(self._ticket + 1, self._store.clock.now_ns())
+        since = self._ticket - REMEMBERED_NS
+        # A node chooses the ID, so it is not part of the key for a reference: that bounds this table by the specs.
+        key = WantedImage(reference=image.reference) if image.reference else image
+        self._downloads = {each: nodes for each, nodes in self._downloads.items() if max(nodes.values()) > since}
+        earlier = {each: at for each, at in self._downloads.get(key, {}).items() if each != node_id and at > since}
+        self._downloads[key] = earlier | {node_id: self._ticket}
+        return list(earlier)
+
+    async def check_access(self, request: ImageAccessRequest, peer: Peer) -> ImageAck:
+        self._check(request.node_id, request.image)
+        return ImageAck()
+
+    async def needed(self, request: NeededImagesRequest, peer: Peer) -> NeededImages:
+        return placement.needed(self._store.view(), peer.node_id, request)
+
+    def _check(self, node_id: str, image: WantedImage) -> None:
+        if not placement.may_fetch(self._store.view(), node_id, image):
+            raise Forbidden(f"node {node_id} may not fetch image {image.reference or image.id}: no task of it needs it")

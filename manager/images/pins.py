@@ -1,0 +1,44 @@
+"""Which build a service is pinned to after a creation or an update. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.errors import ShoalError
+from api.types.swarm import EndpointSpec, PinnedImage, ServiceSpec
+from manager.controlapi import validate
+from manager.spec.specequal import specs_equal
+
+
+def with_pin(spec: ServiceSpec, pin: PinnedImage | None) -> ServiceSpec:
+    return replace(spec, task_template=replace(spec.task_template, pinned_image=pin))
+
+
+def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec) -> bool:
+    """Whether an update changes the service, but nothing of its tasks: scaling, labels, ports or update settings. Such
+    an update must not roll out a new build."""
+    try:
+        after = validate.service_spec(replace(with_pin(given, before.task_template.pinned_image), name=before.name))
+    except ShoalError:
+        return False  # the leader reports it
+    return specs_equal(before.task_template, after.task_template) and _settings(before) != _settings(after)
+
+
+def _settings(spec: ServiceSpec) -> tuple[object, ...]:
+    return spec.mode, spec.labels, spec.update_config, spec.rollback_config, spec.endpoint_spec or EndpointSpec()
+
+
+def choose(current: PinnedImage | None, local: PinnedImage | None) -> PinnedImage | None:
+    """The pin for a name that no registry has.
+
+    Args:
+        current: the service's pin for the same name.
+        local: this manager's own build of that name.
+    """
+    if current is None or local is None:
+        return local or current
+    if current.images == local.images:
+        return current  # a change of any field would replace the tasks
+    # An old build that lies on this manager does not replace a newer one from another manager.
+    newer = local.exact or local.node_id == current.node_id or local.named_at > current.named_at
+    return replace(local, exact=local.exact or current.exact) if newer else current

@@ -1,0 +1,102 @@
+"""Which images the services need, which nodes keep copies, and which nodes may have an image. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from typing import Final
+
+from api.types.imagetransfer import NeededImages, NeededImagesRequest, WantedImage
+from api.types.objects import Node, NodeState, Service, Task, TaskState
+from api.types.swarm import PinnedImage, TaskSpec
+from manager.labels.canary import specs_in_use
+from manager.spec.peers import has_peer_channel
+from manager.store.view import View
+
+COPIES: Final = 2
+"""Of each pinned image, whether tasks run it or not."""
+
+
+def templates(view: View) -> Iterator[TaskSpec]:
+    """All that a new task can be made from, now or after a rollback."""
+    for service in view.all(Service):
+        for spec in (*specs_in_use(service), service.previous_spec):
+            if spec is not None:
+                yield spec.task_template
+
+
+def available(view: View) -> list[Node]:
+    """The nodes that can send and receive images now."""
+    return [node for node in view.all(Node) if node.status.state is NodeState.READY and has_peer_channel(node)]
+
+
+def keepers(pin: PinnedImage, nodes: Sequence[Node]) -> tuple[str, ...]:
+    """The IDs of the nodes that keep the image: the one that built it, then managers, then workers."""
+    return _keepers(pin.name or pin.id, pin.node_id, tuple((node.id, node.role == "manager") for node in nodes))
+
+
+@lru_cache(maxsize=4096)
+def _keepers(name: str, builder: str, nodes: tuple[tuple[str, bool], ...]) -> tuple[str, ...]:
+    """By rendezvous hashing of the name, so that all builds of a name go to the same nodes and share their layers."""
+
+    def rank(node: tuple[str, bool]) -> tuple[bool, bool, bytes]:
+        node_id, is_manager = node
+        return node_id != builder, not is_manager, hashlib.sha256(f"{name} {node_id}".encode()).digest()
+
+    return tuple(node_id for node_id, _ in sorted(nodes, key=rank)[:COPIES])
+
+
+def uses(template: TaskSpec, image: WantedImage) -> bool:
+    pin = template.pinned_image
+    if pin is not None:
+        return not image.reference and image.id in pin.images
+    return image.reference == template.container_spec.image
+
+
+def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
+    """A node may have the images of its unfinished tasks, and those that it has to keep."""
+    if any(uses(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
+        return True
+    return node_id in keepers_of(view, image)
+
+
+def keepers_of(view: View, image: WantedImage) -> list[str]:
+    nodes = available(view)
+    pins = [each.pinned_image for each in templates(view) if each.pinned_image is not None and uses(each, image)]
+    return [node_id for pin in pins for node_id in keepers(pin, nodes)]
+
+
+def runners(view: View, image: WantedImage) -> list[str]:
+    """The nodes on which a task has had the image, those with a running task first."""
+    services = view.all(Service)
+    wanted = [
+        service.id
+        for service in services
+        if any(spec and uses(spec.task_template, image) for spec in (*specs_in_use(service), service.previous_spec))
+    ]
+    tasks = [task for service_id in wanted for task in view.tasks_of_service(service_id) if _had(task, image)]
+    tasks.sort(key=lambda task: (task.status.state is not TaskState.RUNNING, -task.meta.created_at))
+    return list(dict.fromkeys(task.node_id for task in tasks))
+
+
+def _had(task: Task, image: WantedImage) -> bool:
+    return bool(task.status.container_id) and uses(task.spec, image)
+
+
+def needed(view: View, node_id: str, request: NeededImagesRequest) -> NeededImages:
+    """A node learns only about images that it has, and those that it has to keep."""
+    specs, nodes = list(templates(view)), available(view)
+    pins = {tuple(pin.images): pin for each in specs if (pin := each.pinned_image) and node_id in keepers(pin, nodes)}
+    specs += [task.spec for task in view.tasks_on_node(node_id) if not task.status.state.terminal]
+    pinned = {image for each in specs if each.pinned_image is not None for image in each.pinned_image.images}
+    references, names = {each.container_spec.image for each in specs if each.pinned_image is None}, set(request.names)
+    return NeededImages(
+        ids=sorted(pinned.union(references).intersection(request.ids)),
+        references=sorted(each for each in references if _last_component(each) in names),
+        keep=list(pins.values()),
+    )
+
+
+def _last_component(reference: str) -> str:
+    return reference.partition("@")[0].rpartition("/")[2].partition(":")[0]

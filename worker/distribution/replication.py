@@ -1,0 +1,109 @@
+"""Keeps copies of the pinned images that the leader assigns to this node, and asks which images services need."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from api.errors import Forbidden, ShoalError, Unavailable
+from api.rpc.swarm_methods import IMAGES_NEEDED, MANAGER
+from api.types.imagetransfer import IMAGES_SERVICE, SYNC_SERVICE, ImageAck, NeededImages, NeededImagesRequest
+from worker.distribution import local
+from worker.distribution.link import SwarmLink
+from worker.distribution.server import ImageServer
+from worker.distribution.taskimages import TaskImageSource
+from worker.engine.images.store import ImageStore
+
+if TYPE_CHECKING:
+    from worker.peers.stream import PeerStream
+
+log = logging.getLogger(__name__)
+
+SYNC_S: Final = 15.0
+ASK_S: Final = 3.0
+RETRY_MAX_S: Final = 600.0
+
+
+class Replication:
+    """One per engine."""
+
+    def __init__(self, store: ImageStore, source: TaskImageSource) -> None:
+        self._store = store
+        self._source = source
+        self._due = asyncio.Event()
+        self._retries: dict[str, tuple[float, float]] = {}
+        """For images that failed to arrive: the time of the next attempt, and the pause before it."""
+
+    async def run(self, link: SwarmLink) -> None:
+        """Serve and keep images for as long as the node is a member."""
+        link.peers.serve(IMAGES_SERVICE, ImageServer(self._store, self._source.downloads, link.leader).handle)
+        link.peers.serve(SYNC_SERVICE, self._handle_sync)
+        self._source.link = link
+        try:
+            while True:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(SYNC_S):
+                        await self._due.wait()
+                self._due.clear()
+                with suppress(ShoalError):  # the agent reports a missing leader
+                    await self._keep(await self._ask(NeededImagesRequest()))
+        finally:
+            if self._source.link is link:
+                self._source.link = None
+
+    async def _handle_sync(self, stream: PeerStream) -> None:
+        if stream.peer.role != MANAGER:
+            raise Forbidden("only managers assign images")
+        self._due.set()
+        await stream.send(ImageAck())
+
+    async def _keep(self, needed: NeededImages) -> None:
+        loop = asyncio.get_running_loop()
+        names = {image: pin.name for pin in needed.keep for image in pin.images}
+        self._retries = {image: retry for image, retry in self._retries.items() if image in names}
+        for image, name in names.items():
+            due, pause_s = self._retries.get(image, (0.0, 0.0))
+            if loop.time() < due:
+                continue
+            try:
+                await self._source.fetch_pinned(image)
+            except (ShoalError, OSError) as error:
+                if not pause_s:
+                    log.warning("failed to fetch a spare copy of an image name=%s id=%s error=%s", name, image, error)
+                pause_s = min(2 * pause_s or SYNC_S / 2, RETRY_MAX_S)
+                self._retries[image] = loop.time() + pause_s, pause_s
+            else:
+                self._retries.pop(image, None)
+
+    async def _ask(self, request: NeededImagesRequest) -> NeededImages:
+        if self._source.link is None:
+            raise Unavailable("this node has no connection to its swarm")
+        try:
+            async with asyncio.timeout(ASK_S):
+                return await self._source.link.leader.ask(IMAGES_NEEDED, request)
+        except TimeoutError:
+            raise Unavailable("no manager answers") from None
+
+    async def needed(self) -> set[str]:
+        """Of the images that tasks have fetched, those that a spec or a previous spec needs. Raises a ShoalError when
+        no leader answers."""
+        index = self._store.index
+        ids = {record.id for record in index.visible() if record.for_tasks}
+        names = {local.parsed(name) for name, image in index.references.items() if image in ids}
+        last = sorted({name.path.rpartition("/")[2] for name in names if name is not None})
+        found = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))
+        named = (index.images_of(str(name)) for name in map(local.parsed, found.references) if name is not None)
+        return {*found.ids, *(image for images in named for image in images)}
+
+    async def pinned(self) -> set[str]:
+        """The images that services are pinned to, which a prune keeps: no registry can bring them back. Without a
+        leader, all that may be such an image."""
+        index = self._store.index
+        pulled = {image for name, image in index.references.items() if "@" in name}
+        ids = {each.id for each in index.visible() if each.pinned_as or (each.for_tasks and each.id not in pulled)}
+        try:
+            return set((await self._ask(NeededImagesRequest(ids=sorted(ids)))).ids) if ids else ids
+        except ShoalError:
+            return ids

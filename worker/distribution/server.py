@@ -1,0 +1,127 @@
+"""Sends images to other nodes. The leader says whether the other node may have an image."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import TYPE_CHECKING, Final
+
+from api.errors import NotFound
+from api.rpc.swarm_methods import IMAGES_ACCESS
+from api.types.imagetransfer import (
+    BlobStatus,
+    ImageAccessRequest,
+    ImageDescription,
+    ImageRequest,
+    LayerBlob,
+    WantedImage,
+)
+from worker.distribution import local
+from worker.distribution.downloads import Download, Downloads
+from worker.distribution.link import Leader
+from worker.distribution.verify import digest_of
+from worker.engine.files import limits
+from worker.engine.images.reference import Reference
+from worker.engine.images.store import ImageStore
+
+if TYPE_CHECKING:
+    from worker.peers.stream import PeerStream
+
+REQUEST_S: Final = 15.0
+POLL_S: Final = 0.02
+PENDING_S: Final = 2.0
+"""The period of signs of life to a node that waits for a blob."""
+DESCRIPTION_S: Final = 1.0
+"""How long a request waits for a download that has just begun."""
+GRANT_S: Final = 10.0
+"""The leader's permission covers the requests for an image's layers that follow within this time."""
+
+
+class ImageServer:
+    def __init__(self, store: ImageStore, downloads: Downloads, leader: Leader) -> None:
+        self._store = store
+        self._downloads = downloads
+        self._leader = leader
+        self._granted: dict[ImageAccessRequest, float] = {}
+
+    async def handle(self, stream: PeerStream) -> None:
+        try:
+            async with asyncio.timeout(REQUEST_S):
+                request = await stream.receive(ImageRequest)
+        except TimeoutError:
+            return
+        await self._authorize(ImageAccessRequest(node_id=stream.peer.node_id, image=request.image))
+        description, download = await self._find(request)
+        if not request.blob:
+            await stream.send(description)
+        elif any(layer.digest == request.blob for layer in description.layers):
+            await self._await_blob(stream, request.blob, download)
+            await self._send_blob(stream, request.blob)
+        else:
+            raise NotFound(f"the image has no layer {request.blob} here")
+
+    async def _authorize(self, access: ImageAccessRequest) -> None:
+        now = asyncio.get_running_loop().time()
+        self._granted = {each: at for each, at in self._granted.items() if now - at < GRANT_S}
+        if access not in self._granted:
+            await self._leader.ask(IMAGES_ACCESS, access)
+            self._granted[access] = now
+
+    async def _find(self, request: ImageRequest) -> tuple[ImageDescription, Download | None]:
+        """The image in the store, or in a download that began before the other node's."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + DESCRIPTION_S
+        while (description := await self._stored(request.image)) is None:
+            download = self._downloads.get(request.image)
+            if download is None or download.ticket >= request.ticket or loop.time() > deadline:
+                raise NotFound("it does not have the image")
+            if download.ticket and download.description is not None:
+                return download.description, download
+            await asyncio.sleep(POLL_S)
+        return description, None
+
+    async def _stored(self, wanted: WantedImage) -> ImageDescription | None:
+        index, name = self._store.index, local.parsed(wanted.reference)
+        if wanted.reference:
+            found = local.from_registry(index, name, wanted.id) if name is not None else None
+        else:
+            found = (wanted.id, "") if wanted.id in index.images else None
+        if found is None:
+            return None
+        image, digest = found
+        layers = [LayerBlob(digest=layer.blob, size=layer.blob_size) for layer in index.layers_of(image)]
+        try:
+            documents = await self._documents(name.with_digest(digest), image) if name and not wanted.id else []
+            config = await self._store.config_bytes(image)
+        except OSError:
+            return None  # removed meanwhile
+        return ImageDescription(config=config, layers=layers, digest=digest, documents=documents)
+
+    async def _documents(self, name: Reference, image: str) -> list[bytes]:
+        index = self._store.index
+        manifest = index.images[image].manifest
+        if digest_of(manifest) == name.digest:
+            return [manifest]
+        blobs = index.documents.get(str(name), ())[:2]
+        return [await self._store.disk.run(self._store.blobs.read, blob) for blob in blobs]
+
+    async def _await_blob(self, stream: PeerStream, blob: str, download: Download | None) -> None:
+        loop = asyncio.get_running_loop()
+        next_status = loop.time() + PENDING_S
+        while download is not None and not download.ended and not self._store.blobs.has(blob):
+            if loop.time() >= next_status:
+                await stream.send(BlobStatus(pending=True))
+                next_status = loop.time() + PENDING_S
+            await asyncio.sleep(POLL_S)
+
+    async def _send_blob(self, stream: PeerStream, blob: str) -> None:
+        disk = self._store.disk
+        try:
+            with await disk.run(self._store.blobs.path(blob).open, "rb", 0) as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_SEQUENTIAL)
+                await stream.send(BlobStatus())
+                while data := await disk.run(file.read, limits.CHUNK):
+                    await stream.write(data)
+        except OSError as error:
+            raise NotFound(f"it cannot read layer {blob}: {error.strerror}") from None
+        await stream.end()

@@ -1,0 +1,171 @@
+"""Gets the images of tasks: pinned ones from other nodes, the others from other nodes and their registry."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
+from typing import Final
+
+from api.errors import Internal, NotFound, ShoalError, Unavailable, Upstream
+from api.rpc.swarm_methods import IMAGES_LOCATE
+from api.types.auth import AuthConfig
+from api.types.imagetransfer import ImageDescription, ImageSource, LayerBlob, WantedImage
+from api.types.swarm import PinnedImage
+from base import diskerrors
+from base.ids import short_id
+from worker.distribution import local
+from worker.distribution.client import NoCopy, PeerFetch
+from worker.distribution.downloads import Download, Downloads
+from worker.distribution.link import SwarmLink
+from worker.distribution.verify import check_description
+from worker.engine.images import reference as references
+from worker.engine.images.model import no_such_image
+from worker.engine.images.platforms import HOST, suited
+from worker.engine.images.progress import Report, silent
+from worker.engine.images.store import ImageStore
+from worker.engine.interfaces import ImageView
+from worker.engine.registry.pull import KEPT_MANIFEST_MAX, ResolvedImage
+from worker.engine.registry.registries import Registries
+
+log = logging.getLogger(__name__)
+
+SEARCH_S: Final = 30.0
+"""The limit for finding a node with an image that only nodes can provide."""
+DETOUR_S: Final = 5.0
+"""The limit for asking the leader, and for finding a node, when the registry can provide the image too."""
+REGISTRY_S = 10.0
+"""Other nodes are asked for an image when its registry has not answered within this time."""
+
+
+class TaskImageSource:
+    """Satisfies `worker.exec.images.ImageApi`. One per engine."""
+
+    def __init__(self, store: ImageStore, registries: Registries) -> None:
+        self._store = store
+        self._registries = registries
+        self.downloads = Downloads()
+        self.link: SwarmLink | None = None
+        """Set while the node is a member of a swarm."""
+
+    async def resolve(self, reference: str) -> ImageView:
+        image = await self._store.resolve(reference)
+        await self._store.amend(image.id, unused_since_ns=0)
+        return image
+
+    # --- pinned images ------------------------------------------------------------------------------------------
+
+    async def pinned(self, reference: str, pin: PinnedImage) -> str:
+        """The ID of the image to run. Raises NotFound with Docker's text and the reason."""
+        index, node_id = self._store.index, self.link.node_id if self.link is not None else ""
+        own = local.own_copy(index, pin, node_id)
+        if own is not None:
+            if own not in pin.images:
+                log.warning("a task uses this node's own build, not the pinned one image=%s id=%s", reference, own)
+            return own
+        image = suited(pin.platforms, HOST) or pin.id
+        try:
+            await self.fetch_pinned(image)
+        except ShoalError as error:
+            rebuilt = local.local_build(index, pin.name, node_id) if isinstance(error, NoCopy) else None
+            if rebuilt is not None and not pin.exact:
+                log.warning("no node has the pinned build; using this node's image=%s id=%s", reference, rebuilt.id)
+                return rebuilt.id
+            reason = f"failed to fetch build {short_id(image)} from other nodes: {error.message}"
+            raise NotFound(f"{no_such_image(reference).message} ({reason})") from error
+        await self._store.amend(image, unused_since_ns=0)
+        if (name := local.parsed(pin.name)) is not None:
+            await self._store.name_for_tasks(name, image)
+        return image
+
+    async def fetch_pinned(self, image: str) -> None:
+        """Raises NoCopy, or another ShoalError."""
+        if local.has_image(self._store.index, image):
+            return
+        async with self.downloads.begin(WantedImage(id=image)) as download:
+            if local.has_image(self._store.index, image):
+                return
+            with _disk_errors():
+                async with self._store.ingest() as ingestion:
+                    description = await (await self._locate(download)).run(ingestion, SEARCH_S)
+                    await ingestion.register(description.config, brought=True, for_tasks=True)
+
+    async def _locate(self, download: Download, limit_s: float | None = None) -> PeerFetch:
+        link = self.link
+        if link is None:
+            raise Unavailable("this node is not in a swarm")
+        try:
+            async with asyncio.timeout(limit_s):
+                found = await link.leader.ask(IMAGES_LOCATE, download.image)
+        except TimeoutError:
+            raise Unavailable("no manager answers") from None
+        download.ticket = found.ticket
+        return PeerFetch(link.peers, self._registries.puller.fetcher, download, found.sources)
+
+    # --- images of registries -----------------------------------------------------------------------------------
+
+    async def pull(self, reference: str, auth: AuthConfig | None = None, progress: Report | None = None) -> str:
+        prefetch = partial(self._layers_from_peers, reference)
+        return await self._registries.pull_for_task(reference, auth, progress or silent, prefetch)
+
+    @asynccontextmanager
+    async def _layers_from_peers(self, reference: str, found: ResolvedImage) -> AsyncIterator[None]:
+        """The registry provides what is still missing in the block, and other nodes wait for that."""
+        wanted = WantedImage(id=found.image_id, reference=reference)
+        async with self.downloads.begin(wanted) as download, self._store.ingest() as ingestion:
+            if found.image_id not in self._store.index.images:
+                layers = [LayerBlob(digest=layer.digest, size=layer.size) for layer in found.manifest.layers]
+                download.description = ImageDescription(config=found.config, layers=layers)
+                with suppress(ShoalError):
+                    await (await self._locate(download, DETOUR_S)).run(ingestion, DETOUR_S)
+            yield
+
+    async def pull_missing(self, reference: str, auth: AuthConfig | None) -> None:
+        """A registry that refuses the image is believed. One that is down or silent is replaced by other nodes."""
+        try:
+            async with asyncio.timeout(REGISTRY_S) as limit:
+                await self.pull(reference, auth, lambda message: None if limit.expired() else limit.reschedule(None))
+        except Upstream:
+            if not await self._without_registry(reference):
+                raise
+        except TimeoutError:
+            if not await self._without_registry(reference):
+                await self.pull(reference, auth)
+
+    async def _without_registry(self, reference: str) -> bool:
+        name = references.parse(reference).tagged()
+
+        def check(source: ImageSource, description: ImageDescription) -> None:
+            check_description(name, description, HOST, trusted=source.trusted)
+
+        async with self.downloads.begin(WantedImage(reference=reference)) as download:
+            if str(name) in self._store.index.references:
+                return True
+            async with self._store.ingest() as ingestion:
+                try:
+                    description = await (await self._locate(download, DETOUR_S)).run(ingestion, SEARCH_S, check)
+                except ShoalError:
+                    return False
+                given = description.documents
+                image = await ingestion.register(
+                    description.config,
+                    dict.fromkeys([name, name.with_digest(description.digest)]),
+                    brought=True,
+                    documents=[await ingestion.put(raw) for raw in given] if len(given) > 1 else (),
+                    for_tasks=True,
+                )
+            if len(given) == 1 and len(given[0]) <= KEPT_MANIFEST_MAX:
+                await self._store.amend(image, manifest=given[0])
+        return True
+
+
+@contextmanager
+def _disk_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if not diskerrors.fails(error):
+            raise
+        raise Internal(diskerrors.describe(error)) from error
