@@ -10,6 +10,7 @@ nav:
       - production.md
       - installing.md
       - switching.md
+      - images.md
       - availability.md
       - draining.md
       - service-options.md

@@ -150,9 +150,9 @@ async def test_a_node_gets_only_what_its_own_tasks_need(cluster: Cluster) -> Non
         (w1, ImageRequest(image=WantedImage(id=private.id, reference="nginx")), NotFound),
     ]
     for member, request, error in refused:
-        with pytest.raises(error):
-            async with member.peers.connect(address(m1), IMAGES_SERVICE) as stream:
-                await stream.send(request)
+        async with member.peers.connect(address(m1), IMAGES_SERVICE) as stream:
+            await stream.send(request)
+            with pytest.raises(error):
                 await stream.receive(ImageDescription)
 
 
