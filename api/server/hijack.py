@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
 import struct
 import termios
@@ -70,6 +71,9 @@ class RawStream:
         self.writable = asyncio.Event()
         self.writable.set()
         self._head_read = False
+        self.linger_s = 0.0
+        """How long `close` waits for the client to close first. A client that still sends gets an error from a closed
+        connection, and many then drop the output that they have not read yet."""
         self.response: web.StreamResponse = Hijacked()
         if first := connection.take_held():
             self.feed(first)
@@ -138,7 +142,15 @@ class RawStream:
 
     async def close(self) -> None:
         """Flush and close."""
-        self._transport.close()
+        try:
+            if self.linger_s:
+                with contextlib.suppress(TimeoutError, OSError):
+                    await self.write_eof()
+                    async with asyncio.timeout(self.linger_s):
+                        while await self.read():
+                            pass
+        finally:
+            self._transport.close()
 
     def abort(self) -> None:
         """Cut the connection: unsent bytes are lost."""

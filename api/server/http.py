@@ -13,7 +13,7 @@ from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.server.connection import Connection
 from api.server.errormap import words_of
 from api.server.hijack import RawStream
-from api.server.requestkeys import BODY, HEADERS, HIJACKED, STREAMING, VERSION
+from api.server.requestkeys import BODY, HEADERS, HIJACKED, LINGER_S, STREAMING, VERSION
 from api.types import lenient
 from api.types.auth import AuthConfig, decode_auth
 from api.types.since import FIRST, Version
@@ -245,4 +245,5 @@ async def hijack(request: web.Request, *, framed: bool = False) -> RawStream:
     common = "".join(f"{name}: {value}\r\n" for name, value in request[HEADERS].items())
     transport.write(f"{start}{common}\r\n".encode())
     stream = request[HIJACKED] = RawStream(transport, connection)
+    stream.linger_s = request.get(LINGER_S, 0.0)
     return stream

@@ -17,3 +17,5 @@ STREAMING: web.RequestKey[web.StreamResponse] = web.RequestKey("streaming", web.
 """The answer with its head already sent, if it is a stream."""
 HIJACKED: web.RequestKey[RawStream] = web.RequestKey("hijacked", RawStream)
 """The stream in place of the connection, if any."""
+LINGER_S: web.RequestKey[float] = web.RequestKey("linger", float)
+"""`RawStream.linger_s`, if the request takes its connection over."""

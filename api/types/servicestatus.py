@@ -117,6 +117,8 @@ class PlannedChange(Api, kw_only=True):
     ref: str = ""
     """The object's ID or name. For `create`: an ID by which later changes may refer to the new secret or config."""
     body: dict[str, object] = msgspec.field(default_factory=dict)
+    local_image: bool = False
+    """The request would have the query parameter `localImage`."""
 
 
 class PlanRequest(Api, kw_only=True):

@@ -161,7 +161,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     level: ClassVar[Levels] = dict.fromkeys(
         ("healthcheck", "hosts", "dns_config", "init", "open_stdin", "privileges", "stop_signal", "read_only",
          "capability_add", "capability_drop", "sysctls", "ulimits", "secrets", "configs"), 1
-    ) | {"oom_score_adj": 2}  # fmt: skip
+    ) | {"oom_score_adj": 2, "wait_for_attach": 3}  # fmt: skip
 
     image: str = ""
     labels: dict[str, str] = {}
@@ -192,6 +192,8 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     """-1000 to 1000: how soon the kernel ends the tasks when memory runs out."""
     secrets: list[SecretReference] = []
     configs: list[ConfigReference] = []
+    wait_for_attach: bool = False
+    """Not in Docker. The container starts once a client has attached, and its input ends with that client's."""
 
 
 class Resources(Spec, frozen=True, kw_only=True):

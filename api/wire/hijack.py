@@ -17,7 +17,8 @@ HEAD_BYTES_MAX = 128 * 1024
 UPGRADE_HEADER = "X-Upgrade"
 
 _TAKES_OVER = re.compile(
-    rb"POST [^ ]*/(?:containers/[^/ ?]+/attach|exec/(?:task/[^/ ?]+/)?[^/ ?]+/start)(?:\?[^ ]*)? HTTP/1\.[01]\r\n"
+    rb"POST [^ ]*/(?:containers/(?:task/)?[^/ ?]+/attach|exec/(?:task/[^/ ?]+/)?[^/ ?]+/start)"
+    rb"(?:\?[^ ]*)? HTTP/1\.[01]\r\n"
 )
 _UPGRADE = re.compile(rb"\r\nupgrade:[ \t]*(?:tcp|h2c)[ \t]*(?=\r\n)", re.IGNORECASE)
 _CONNECTION = re.compile(rb"\r\nconnection:[ \t]*upgrade[ \t]*(?=\r\n)", re.IGNORECASE)

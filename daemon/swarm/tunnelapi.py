@@ -12,16 +12,21 @@ from api.errors import Forbidden
 from api.server.app import App
 from api.server.authorization import AuthzMiddleware
 from api.server.http import Handler, Route
+from api.server.requestkeys import LINGER_S
 from api.server.routers import container
 from api.server.routers import exec as exec_router
 from daemon.engine import Engine
 
+LINGER_MAX_S = 3600.0
+"""The manager closes a tunnel once its client, however slow, has read all output."""
 OPEN = frozenset(
     {
         ("GET", "/containers/{name}/json"),
         ("GET", "/containers/{name}/logs"),
         ("GET", "/containers/{name}/stats"),
         ("GET", "/containers/{name}/top"),
+        ("POST", "/containers/{name}/attach"),
+        ("POST", "/containers/{name}/resize"),
         ("POST", "/containers/{name}/exec"),
         ("POST", "/exec/{id}/start"),
         ("POST", "/exec/{id}/resize"),
@@ -63,6 +68,7 @@ class TunnelApi:
             requested = request.match_info.get("name") or self._execs.inspect(request.match_info["id"]).container_id
             if requested != container_id:
                 raise Forbidden("this connection is for another container")
+            request[LINGER_S] = LINGER_MAX_S
             return await handler(request)
 
         return guarded

@@ -56,6 +56,9 @@ log = logging.getLogger(__name__)
 STILL_RUNNING_S = 0.5
 """Pause after the engine reported a container's end and still shows the container running (a policy restarted it)."""
 
+ATTACH_S = 60.0
+"""For the client of a task with `wait_for_attach`, which may have to log in by SSH first."""
+
 HEALTH_POLL_S = 0.25
 """Pause between two looks at the health of a container with a health check."""
 
@@ -77,6 +80,8 @@ class ContainerApi(ContainerLogs, Protocol):
     async def connect_network(self, ref: str, network: str, settings: EndpointSettings | None) -> None: ...
 
     def counters(self, pid: int) -> CounterSample | None: ...
+
+    async def wait_for_attach(self, ref: str, timeout_s: float) -> None: ...
 
     async def start(self, ref: str) -> None: ...
 
@@ -147,6 +152,8 @@ class EngineAdapter:
         """Keeps a network that the node makes for itself while a container for it is made."""
         self._with_secrets: dict[str, Task] = {}
         """By container, the tasks with secrets or configs."""
+        self._need_client: set[str] = set()
+        """The containers of tasks with `wait_for_attach`."""
         self._ids: dict[str, str] = {}
         """Task -> container, learnt; the label on the container is the source of truth."""
         self._looked = False
@@ -170,6 +177,8 @@ class EngineAdapter:
         seen = await self._observe(task)
         if seen.container_id and used(task.spec.container_spec):
             self._with_secrets[seen.container_id] = task
+        if seen.container_id and task.spec.container_spec.wait_for_attach:
+            self._need_client.add(seen.container_id)
         return seen
 
     async def _observe(self, task: Task) -> Observation:
@@ -226,6 +235,8 @@ class EngineAdapter:
         self._unsure.discard(task.id)
 
     async def start(self, container_id: str) -> None:
+        if container_id in self._need_client:
+            await self._containers.wait_for_attach(container_id, ATTACH_S)
         with contextlib.suppress(NotModified):
             await self._containers.start(container_id)
 
@@ -261,6 +272,7 @@ class EngineAdapter:
                 if not await self._containers.list(all=True, filters={"network": [network_id]}):
                     await self._networks.unmake(network_id)
         self._with_secrets.pop(container_id, None)
+        self._need_client.discard(container_id)
         self._ids = {task_id: known for task_id, known in self._ids.items() if known != container_id}
 
     async def strays(self, known: Collection[str]) -> Sequence[str]:

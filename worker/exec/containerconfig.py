@@ -68,6 +68,7 @@ def create_body(
         working_dir=spec.dir,
         tty=spec.tty,
         open_stdin=spec.open_stdin,
+        stdin_once=spec.wait_for_attach,
         stop_signal=spec.stop_signal,
         healthcheck=_health(spec.healthcheck),
         labels=labels(task),

@@ -81,7 +81,8 @@ class _Planner:
             return
         spec = self._with_ids(self._body(change, ServiceSpec))
         before = None if change.verb == "create" else await sandbox.get_service(change.ref)
-        spec, warnings = await self._images.pin(spec, before, "", local=flag(self._request, "localImage"))
+        local = change.local_image or flag(self._request, "localImage")
+        spec, warnings = await self._images.pin(spec, before, "", local=local)
         if before is None:
             await sandbox.create_service(spec)
         else:

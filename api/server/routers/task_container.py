@@ -25,6 +25,7 @@ from api.types.tunnel import TunnelStream
 from api.wire import versions
 
 HEAD_BYTES_MAX = 64 * 1024
+LINGER_S = 10.0
 JSON = "application/json"
 _STATUS = re.compile(rb"HTTP/1\.[01] (\d{3}) ")
 _KIND = re.compile(rb"\r\ncontent-type: *([^;\r]+)", re.IGNORECASE)
@@ -61,9 +62,21 @@ def routes(backend: ClusterBackend) -> list[Route]:
             await _join(connection, head.rest, tunnel)
             return connection.response
 
+    async def attach(request: web.Request) -> web.StreamResponse:
+        task = await backend.control().get_task(request.match_info["id"])
+        async with backend.control().tunnel(task.id) as (container_id, tunnel):
+            head = await _ask(request, tunnel, f"containers/{container_id}/attach", b"")
+            if head.status != 200:
+                return await _response(request, head, tunnel)
+            connection = await hijack(request, framed=not task.spec.container_spec.tty)
+            await _join(connection, head.rest, tunnel)
+            return connection.response
+
     return [
         Route("GET", "/containers/task/{id}/{what:json|logs|stats|top}", of_container),
         Route("POST", "/containers/task/{id}/{what:exec}", of_container),
+        Route("POST", "/containers/task/{id}/{what:resize}", of_container),
+        Route("POST", "/containers/task/{id}/attach", attach),
         Route("GET", "/exec/task/{id}/{exec}/{what:json}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/{what:resize}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/start", start),
@@ -148,6 +161,7 @@ async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> No
                 each.cancel()
     except* (ShoalError, OSError):
         pass  # the node or the client is gone: the end of the connection says so
+    connection.linger_s = LINGER_S
     await connection.close()
 
 

@@ -149,7 +149,9 @@ class Containers:
         self.export = Exporter(deps, rootfs).export
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes
-        self.attach = Attacher(deps, logs).attach
+        attacher = Attacher(deps, logs)
+        self.attach = attacher.attach
+        self.wait_for_attach = attacher.wait_for_attach
 
     async def start_up(self) -> None:
         """Load the records, adopt running containers, remove leftovers, start containers by their restart policies."""

@@ -116,6 +116,16 @@ class Attacher:
     def __init__(self, deps: Deps, logs: Logs) -> None:
         self._deps = deps
         self._logs = logs
+        self._attached = asyncio.Condition()
+
+    async def wait_for_attach(self, ref: str, timeout_s: float) -> None:
+        """Until a client waits for the container's start. Raises Conflict if none comes in time."""
+        container = self._deps.store.get(ref)
+        try:
+            async with asyncio.timeout(timeout_s), self._attached:
+                await self._attached.wait_for(lambda: container.pending)
+        except TimeoutError:
+            raise Conflict(f"no client attached within {timeout_s:g} s") from None
 
     async def attach(self, ref: str, options: AttachOptions) -> AttachSession:
         """Register a client, who misses nothing from here on. Raises Conflict for a paused container."""
@@ -134,6 +144,8 @@ class Attacher:
             else:
                 quiet = _end_of(self._deps.layout.log(container.id))
                 container.pending.append(future)
+                async with self._attached:
+                    self._attached.notify_all()
         self._deps.events.publish("container", "attach", container.id, container.attributes())
         return AttachSession(self._deps, self._logs, container, options, future, quiet)
 
