@@ -7,6 +7,7 @@ nav:
   - index.md
   - get-started.md
   - Guides:
+      - deploying.md
       - production.md
       - installing.md
       - switching.md

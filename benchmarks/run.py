@@ -38,6 +38,8 @@ def main() -> int:
     stack = commands.add_parser("stack", help="docker stack deploy until all runs; a task's line to service logs -f")
     stack.add_argument("--turns", type=int, default=5, help="of each engine (default 5)")
     stack.add_argument("--lines", type=int, default=100, help="of the log (default 100)")
+    deploy = commands.add_parser("deploy", help="from a one-line change in a three-service app to its new task")
+    deploy.add_argument("--turns", type=int, default=5, help="of each engine (default 5)")
     network = commands.add_parser("network", help="swarm networks: between hosts, one update among many, to every node")
     network.add_argument("--turns", type=int, default=7, help="transfers of each kind (default 7)")
     network.add_argument("--reach", type=int, default=10, help="services to wait for (default 10)")
@@ -69,6 +71,7 @@ def main() -> int:
     from benchmarks import api as api_benchmark
     from benchmarks import builds as builds_benchmark
     from benchmarks import commits as commits_benchmark
+    from benchmarks import deploy as deploy_benchmark
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
     from benchmarks import images as images_benchmark
@@ -101,6 +104,8 @@ def main() -> int:
             api_benchmark.run(runs=arguments.runs)
         elif arguments.what == "engine":
             engine_benchmark.run(quick=arguments.quick)
+        elif arguments.what == "deploy":
+            deploy_benchmark.run(turns=arguments.turns)
         elif arguments.what == "stack":
             stack_benchmark.run(turns=arguments.turns, lines=arguments.lines)
         elif arguments.what == "images":

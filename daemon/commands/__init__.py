@@ -22,6 +22,8 @@ class Command(msgspec.Struct, frozen=True):
 
 
 COMMANDS = {
+    "deploy": Command("build a Compose file's images, deploy it as a stack, and wait for it", "deploy.command:main"),
+    "run": Command("run a one-off command with a service's image, secrets and networks", "oneoff.command:main"),
     "debug": Command("repair overlay networks, rotate their keys, or preview rebalancing", "debug:main"),
     "plan": Command("preview what `docker stack deploy` would change", "plan:main"),
     "status": Command("show rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),

@@ -34,14 +34,15 @@ def paste(machine: Machine, commands: str) -> str:
 
 
 def answers(machine: Machine) -> str:
-    return paste(machine, "curl -sS http://127.0.0.1:8080/hostname")
+    return paste(machine, "curl -sS http://127.0.0.1:8080/")
 
 
 @pytest.mark.timeout(5400)
 def test_from_nothing_to_a_swarm_of_two_machines_and_back(tmp_path: Path) -> None:
-    """One machine of each release. The second one installs Shoal as a package that it has built."""
+    """One machine of each release. The second one installs Shoal as a package that it has built, and is the manager:
+    only Debian 13 has Compose 2."""
     (run,) = blocks("Run it")
-    init, create, leave = blocks("A swarm of two machines")
+    init, deploy, leave = blocks("A swarm of two machines")
     with (
         fresh.machine(tmp_path / "12", "bookworm", "fresh12") as first,
         fresh.machine(tmp_path / "13", "trixie", "fresh13") as second,
@@ -53,13 +54,12 @@ def test_from_nothing_to_a_swarm_of_two_machines_and_back(tmp_path: Path) -> Non
         paste(second, "apt-get update; apt-get install -y curl docker-cli")
         paste(second, "script/package && apt-get install -y ./dist/shoal_*.deb")
 
-        told = paste(first, SOCKET + init)
+        told = paste(second, SOCKET + init)
         (join,) = re.findall(r"docker swarm join --token \S+ \S+", told)
-        assert "joined a swarm as a worker" in paste(second, SOCKET + join)
-        paste(first, SOCKET + create)
-        assert answers(first) != answers(second), "each has a task of its own"
-        paste(first, f"{SOCKET}docker service scale web=1")
-        assert answers(first) == answers(second)
+        assert "joined a swarm as a worker" in paste(first, SOCKET + join)
+        assert "hello is deployed" in paste(second, SOCKET + deploy.replace(".venv/bin/shoald", "shoald"))
+        assert "hello_web" in paste(first, SOCKET + "docker ps"), "the worker runs the manager's build"
+        assert answers(first) == answers(second) == (ROOT / "examples/hello/index.html").read_text()
 
         paste(second, SOCKET + leave.replace(".venv/bin/shoald", "shoald"))
         paste(first, SOCKET + leave.replace("uninstall", "uninstall --purge"))

@@ -1,0 +1,3 @@
+FROM busybox
+COPY index.html /www/
+CMD ["httpd", "-f", "-h", "/www"]

@@ -1,0 +1,11 @@
+# shoald deploy hello
+services:
+  web:
+    build: .
+    init: true
+    ports: ["8080:80"]
+    healthcheck:
+      test: [CMD, wget, -qO, /dev/null, 127.0.0.1]
+      interval: 1s
+    deploy:
+      replicas: 2

@@ -1,0 +1,257 @@
+"""`shoald deploy` and `shoald run` with the real Compose and buildx, on a swarm of one node."""
+
+from __future__ import annotations
+
+import os
+import pty
+import select
+import signal
+import subprocess
+import termios
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.wait import until
+from tests.integration.shoald import Api, running
+from tests.integration.sshhost import PORT, SshHost
+from tests.support.deploy import SHOALD, Project
+
+pytestmark = pytest.mark.root
+
+SHOP = {
+    "compose.yaml": """
+x-fast: &fast
+  init: true
+  deploy: {update_config: {monitor: 300ms}, rollback_config: {monitor: 300ms}, restart_policy: {delay: 100ms}}
+services:
+  web:
+    <<: *fast
+    build: web
+    ports: ["8080:80"]
+    mem_limit: 64m
+    environment: {PRICE: "5 $$", PAGE: "{{ title }}"}
+    secrets: [key]
+    volumes: ["./motd:/etc/motd:ro"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate:
+    image: busybox
+    command: wget -qO- db/hostname
+    depends_on: {db: {condition: service_healthy}}
+  db:
+    <<: *fast
+    image: busybox
+    command: httpd -f -h /etc
+    healthcheck: {test: "wget -qO- 127.0.0.1/hostname", interval: 100ms}
+    volumes: ["data:/data"]
+volumes: {data: }
+secrets: {key: {file: key}}
+""",
+    "web/Dockerfile": 'FROM busybox\nCOPY index.html /www/\nCMD ["httpd", "-f", "-h", "/www"]\n',
+    "web/index.html": "one\n",
+    "key": "first key\n",
+    "motd": "hello\n",
+}
+SLEEPER = """
+services:
+  app:
+    image: busybox
+    init: true
+    command: sleep 1d
+    deploy: {update_config: {monitor: 300ms}, restart_policy: {delay: 100ms}}
+"""
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with running("--allow-service-options") as found:
+        found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        yield found.at("1.44")
+
+
+@pytest.fixture
+def project(api: Api, tmp_path: Path) -> Iterator[Project]:
+    made = Project(api, tmp_path)
+    yield made
+    for stack in made.docker("stack", "ls", "--format", "{{.Name}}").split():
+        made.docker("stack", "rm", stack)
+    assert [api.ok("GET", path) for path in ("/services", "/secrets", "/configs")] == [[], [], []]
+
+
+def names(api: Api, kind: str) -> list[str]:
+    return sorted(each["Spec"]["Name"] for each in api.ok("GET", f"/{kind}"))
+
+
+def test_an_app_is_built_deployed_and_updated(api: Api, project: Project) -> None:
+    project.write(SHOP)
+    output = project.deploy("shop")
+    order = [output.index(text) for text in ("shop_db       1/1 running", "1/1 completed", "shop_web      1/1 running")]
+    assert order == sorted(order)
+    script = 'wget -qO- web; cat /run/secrets/key /etc/motd; echo "$PRICE $PAGE"; cat; echo bad >&2; exit 3'
+    done = project.shoald("run", "shop_web", "--", "sh", "-c", script, stdin=b"\xff\x00input")
+    assert (done.stdout, done.stderr) == (b"one\nfirst key\nhello\n5 $ {{ title }}\n\xff\x00input", b"bad\n")
+    assert done.returncode == 3
+
+    project.write({"web/index.html": "two\n", "key": "second key\n"})
+    output = project.deploy("shop")
+    assert "update service shop_web: its tasks will be replaced" in output
+    assert "shop_migrate  1/1 completed (unchanged)" in output
+    assert "second key" not in output
+    assert project.run("shop_web", "--", "sh", "-c", "wget -qO- web; cat /run/secrets/key") == "two\nsecond key\n"
+    assert names(api, "services") == ["shop_db", "shop_migrate", "shop_web"]
+
+
+@pytest.mark.thorough
+def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: Api, project: Project) -> None:
+    project.write(SHOP)
+    project.deploy("same")
+    before = [(each["ID"], each["Spec"], each.get("JobStatus")) for each in api.ok("GET", "/services")]
+    assert "nothing would change" in project.deploy("--dry-run", "same")
+    assert project.deploy("same").count("(unchanged)") == 3
+    assert [(each["ID"], each["Spec"], each.get("JobStatus")) for each in api.ok("GET", "/services")] == before
+    project.docker("service", "scale", "-d", "same_web=2")
+    for key in ("second", "third"):
+        project.write({"key": key})
+        assert "same_web      2/2 running" in project.deploy("same")
+    assert len(names(api, "secrets")) == 2, "the present version, and the one for a rollback"
+    project.docker("service", "rollback", "same_web")
+    assert project.run("same_web", "--", "cat", "/run/secrets/key") == "second"
+
+
+@pytest.mark.thorough
+def test_a_failed_update_is_explained_and_rolled_back(project: Project) -> None:
+    project.write(SHOP)
+    project.deploy("bad")
+    project.write({"web/Dockerfile": "FROM busybox\nCMD echo cannot parse the config; exit 9\n"})
+    output = project.deploy("bad", status=1)
+    assert "bad_web: failed, rolled back" in output
+    assert "non-zero exit (9)" in output
+    assert "  | cannot parse the config" in output
+    assert project.run("bad_db", "--", "wget", "-qO-", "web") == "one\n"
+    assert project.run("bad_web", "--", "cat", "/www/index.html") == "one\n", "the service's build, not the newest"
+
+
+@pytest.mark.thorough
+def test_a_failed_migration_stops_the_deployment_and_is_tried_again(api: Api, project: Project) -> None:
+    project.write(SHOP)
+    project.deploy("mig")
+    project.replace("compose.yaml", "wget -qO- db/hostname", "wget -qO- db/ready")
+    project.write({"web/index.html": "two\n"})
+    output = project.deploy("mig", status=1)
+    assert "404 Not Found" in output
+    assert "not deployed: mig_web" in output
+    assert project.run("mig_db", "--", "wget", "-qO-", "web") == "one\n"
+    api.exec(project.docker("ps", "-qf", "name=mig_db.1").strip(), "touch", "/etc/ready")
+    project.deploy("mig")
+    assert project.run("mig_db", "--", "wget", "-qO-", "web") == "two\n"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("command: sh -c 'echo no database; exit 1'", "| no database"),
+        ("command: 'true'", 'set restart: "no"'),
+        ("command: /missing", "/missing"),
+        ("command: sleep 1d\n    healthcheck: {test: echo sick; false, interval: 100ms}", "exit 1: sick"),
+        ("command: sleep 1d\n    mem_reservation: 9999g", "insufficient resources"),
+    ],
+)
+def test_a_new_service_that_fails_says_why(project: Project, line: str, expected: str) -> None:
+    project.write({"compose.yaml": SLEEPER.replace("command: sleep 1d", line)})
+    assert expected in project.deploy("new", status=1)
+    project.write({"compose.yaml": SLEEPER})
+    project.deploy("new")
+
+
+@pytest.mark.thorough
+def test_a_refused_file_changes_nothing(api: Api, project: Project) -> None:
+    project.write({"compose.yaml": SLEEPER + "    cpuset: '0'\n"})
+    assert "services.app.cpuset" in project.deploy("no", status=1)
+    assert "cpuset: a swarm has no such setting (ignored)" in project.deploy("--ignore-unsupported", "--dry-run", "no")
+    project.write({"compose.yaml": SLEEPER + "    ports: ['81:80']\n  b: {image: busybox, ports: ['81:80']}\n"})
+    assert "already in use" in project.deploy("no", status=1)
+    project.write({"compose.yaml": SLEEPER + "    build: .\n", "Dockerfile": "FROM busybox\nRUN false\n"})
+    assert "the build failed" in project.deploy("no", status=1)
+    project.write({"compose.yaml": "services: [\n"})
+    assert "cannot read the Compose file" in project.deploy("no", status=1)
+    assert "invalid stack name" in project.deploy("../No", status=1)
+    assert "cannot reach the daemon" in project.deploy("-H", f"unix://{project.directory}/absent", "no", status=1)
+    assert api.ok("GET", "/services") == []
+    assert "no_default" not in project.docker("network", "ls")
+
+
+@pytest.mark.thorough
+def test_options_of_one_host_and_pruning(api: Api, project: Project) -> None:
+    options = "    devices: ['/dev/full:/dev/xfull']\n    shm_size: 128m\n    volumes: ['./site:/site', '../up:/up']\n"
+    once = "  once: {image: busybox, command: 'true', restart: 'no'}\n"
+    project.write({"compose.yaml": SLEEPER + options + once, "site/page": "text\n", "../up/page": "above\n"})
+    assert "host_app: runs only on node" in project.deploy("host")
+    shown = project.run("host_app", "--", "sh", "-c", "cat /site/page /up/page; ls /dev/xfull; df -m /dev/shm")
+    assert shown.startswith("text\nabove\n/dev/xfull\n")
+    assert " 128 " in shown
+    project.replace("compose.yaml", "'true'", "echo again")
+    assert "host_once  1/1 completed\n" in project.deploy("host")
+    project.write({"compose.yaml": SLEEPER})
+    assert "--prune removes it" in project.deploy("--detach", "host")
+    assert "remove service host_once" in project.deploy("--prune", "host")
+    assert names(api, "services") == ["host_app"]
+
+
+@pytest.mark.thorough
+def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project: Project) -> None:
+    project.write({"compose.yaml": SLEEPER})
+    project.deploy("one")
+    data = os.urandom(5_000_000)
+    assert project.shoald("run", "one_app", "--", "cat", stdin=data).stdout == data
+    assert project.shoald("run", "one_app", "--", "true", stdin=data).returncode == 0
+    shown = project.run("-e", "A=b", "-u", "7", "-w", "/etc", "one_app", "--", "sh", "-c", "echo $A $(id -u) $PWD")
+    assert shown == "b 7 /etc\n"
+    assert project.shoald("run", "one_app", "--", "/missing").returncode == 127
+    absent = project.shoald("run", "absent", "--", "true")
+    assert (absent.returncode, absent.stderr) == (125, b"shoald: service absent not found\n")
+
+    command = [SHOALD, "run", "one_app", "--", "sh", "-c", "echo up; sleep 1d"]
+    with subprocess.Popen(command, env=project.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"up\n"
+        process.terminate()
+        assert process.wait(30) == 128 + signal.SIGTERM
+
+    ours, theirs = pty.openpty()
+    termios.tcsetwinsize(ours, (31, 97))
+    before = termios.tcgetattr(ours)
+    command = [SHOALD, "run", "one_app", "--", "sh"]
+    with subprocess.Popen(command, env=project.environment, stdin=theirs, stdout=theirs) as shell:
+        os.write(ours, b'until [ "$(stty size)" = "31 97" ]; do :; done; echo $((6 * 7))!; exit 5\n')
+        seen = b""
+        while b"42!" not in seen:
+            assert select.select([ours], [], [], 30)[0], seen
+            seen += os.read(ours, 1000)
+        assert shell.wait(30) == 5
+    assert termios.tcgetattr(ours) == before
+    os.close(ours)
+    os.close(theirs)
+    assert names(api, "services") == ["one_app"]
+    until(lambda: len(api.ok("GET", "/containers/json")) == 1 or None, timeout_s=30, what="only the service's task")
+
+
+@pytest.mark.thorough
+def test_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
+    (tmp_path / "ssh").mkdir()
+    host = SshHost(api, tmp_path / "ssh")
+    project.write(SHOP)
+    project.prefix = ["nsenter", "-t", str(api.pid), "--net"]
+    local = dict(project.environment)
+    project.environment = local | {
+        "PATH": f"{tmp_path}/ssh/bin:{local['PATH']}",
+        "DOCKER_HOST": f"ssh://root@localhost:{PORT}",
+    }
+    with host.serving():
+        project.deploy("far")
+        done = project.shoald("run", "far_web", "--", "sh", "-c", "cat - /etc/motd; exit 4", stdin=b"in ")
+        assert (done.returncode, done.stdout) == (4, b"in hello\n"), done
+        project.replace("compose.yaml", "./motd:/etc/motd:ro", "./web:/www")
+        assert "is on this machine, not on the swarm's nodes" in project.deploy("far", status=1)
+    assert "Connection refused" in project.deploy("far", status=1)

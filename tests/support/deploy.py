@@ -1,0 +1,53 @@
+"""Runs `shoald deploy` and `shoald run` as a user does, in a project's directory."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from lab.paths import newer
+from tests.integration.cli import Cli
+from tests.integration.shoald import Api
+
+SHOALD = str(Path(sys.executable).with_name("shoald"))
+
+
+class Project:
+    def __init__(self, api: Api, directory: Path) -> None:
+        self.docker = Cli(api, directory)
+        self.directory = directory / "project"
+        self.environment = self.docker.environment
+        self.environment["PATH"] = f"{newer('docker').parent}:{self.environment['PATH']}"
+        self.prefix: list[str] = []
+        """A command that runs `shoald`, such as `nsenter`."""
+
+    def write(self, files: Mapping[str, str]) -> None:
+        for name, text in files.items():
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).write_text(text)
+
+    def replace(self, name: str, old: str, new: str) -> None:
+        text = (self.directory / name).read_text()
+        assert old in text
+        self.write({name: text.replace(old, new)})
+
+    def shoald(self, *words: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        command = [*self.prefix, SHOALD, *words]
+        return subprocess.run(
+            command, cwd=self.directory, env=self.environment, input=stdin, capture_output=True, timeout=180
+        )
+
+    def deploy(self, *words: str, status: int = 0) -> str:
+        """Its stdout, then its stderr."""
+        done = self.shoald("deploy", *words)
+        output = (done.stdout + done.stderr).decode()
+        assert done.returncode == status, output
+        assert "Traceback" not in output, output
+        return output
+
+    def run(self, *words: str) -> str:
+        done = self.shoald("run", *words)
+        assert (done.returncode, done.stderr) == (0, b""), done
+        return done.stdout.decode()
