@@ -19,6 +19,7 @@ nav:
       - follow.md
       - rebalance.md
       - observing.md
+      - disk-space.md
       - managers.md
       - plugins.md
       - lxc.md

@@ -18,6 +18,7 @@ from api.server.routers import (
     debug,
     disk,
     image,
+    logrotation,
     network,
     node,
     overview,
@@ -46,6 +47,7 @@ from daemon import VERSION
 from daemon.config.settings import Config, reloaded
 from daemon.debug import Debug
 from daemon.engine import Engine
+from daemon.gc import GarbageCollection
 from daemon.hosts import names_of, split_host
 from daemon.listeners import forget_sockets, listen, open_sockets, unix_path
 from daemon.networks import Networks
@@ -83,7 +85,7 @@ class Daemon:
         judges = config.authorization_plugins
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
-        self._images = SwarmImages(self._engine, config.data_root / "swarm")
+        self._images = SwarmImages(self._engine, config)
         self._swarm = Swarm(
             config,
             task_engine(
@@ -98,6 +100,7 @@ class Daemon:
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
+        self._gc = GarbageCollection(config, self._engine, self._images.needed)
         self._self_test = SelfTest(self._engine)
         networks = Networks(self._engine.networks, self._swarm, self._engine.events)
         routes = [
@@ -112,6 +115,7 @@ class Daemon:
             *disk.routes(self._engine.usage),
             *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
+            *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
             *debug.routes(Debug(self._engine.networks, self._swarm)),
@@ -158,6 +162,8 @@ class Daemon:
             await self._ui.start(self._app, stack)
             await self._engine.containers.returned()
             await listen(self._app, self._config, self._sockets)
+            self._gc.start()
+            stack.push_async_callback(self._gc.close)
             stack.callback(forget_sockets, self._config, self._sockets)
             self._open = stack.pop_all()
 

@@ -11,14 +11,18 @@ import contextlib
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from api.errors import NotFound
 from api.types.container import LogConfig
+from api.types.system import LogRotation
 from api.wire.ipam import AddressPools
 from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
 from daemon.config.settings import Config
 from daemon.enginedb import engine_records
+from daemon.logrotation import rotates_by_default
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.engine import Containers
 from worker.engine.events.bus import EventBus
@@ -46,6 +50,9 @@ class Engine:
     def __init__(self, config: Config, clock: Clock, api_socket: Path | None = None) -> None:
         """`api_socket`: see `containers.deps.Deps`."""
         data, run = config.data_root, config.exec_root
+        rotate_logs = rotates_by_default(data)
+        unlimited = config.log_driver == "json-file" and not config.log_opts.get("max-size") and not rotate_logs
+        self.log_rotation = LogRotation(unlimited_by_default=unlimited)
         self.remap = Remap(config.ids, data, run / "remap") if config.ids.uids else NOT_REMAPPED
         self.records = engine_records(data, run)
         self.events = EventBus(clock)
@@ -80,7 +87,7 @@ class Engine:
             clock=clock,
             log_default=LogConfig(type=config.log_driver, config=config.log_opts),
             cgroup_parent=config.cgroup_parent,
-            defaults=config.containers,
+            defaults=replace(config.containers, rotate_logs=rotate_logs),
             remap=self.remap,
             api_socket=api_socket,
             plugins=self.finder,

@@ -196,6 +196,11 @@ class SelfTestResult(Api, kw_only=True):
     error: str = ""
 
 
+class LogRotation(Api):
+    unlimited_by_default: bool
+    """The log of a container without options grows without limit, and no setting has asked for that."""
+
+
 class StalledPath(Api):
     """A volume or a source of a bind mount whose file system is not responding."""
 

@@ -126,6 +126,20 @@ OPTIONS: tuple[Option, ...] = (
         "maximum number of attempts to download a layer",
         "number",
     ),
+    Option(
+        "pull-from-peers",
+        ("--pull-from-peers",),
+        "let tasks get a registry's images from other nodes of the swarm (default true)",
+        "switch",
+    ),
+    Option("image-gc", ("--image-gc",), "remove unused images that tasks have pulled (default true)", "switch"),
+    Option("image-gc-max-age", ("--image-gc-max-age",), "how long such an image stays unused (default 168h)"),
+    Option(
+        "image-gc-threshold",
+        ("--image-gc-threshold",),
+        "disk usage in percent at which such images are removed earlier (default 85)",
+        "number",
+    ),
     Option("http-proxy", ("--http-proxy",), "proxy for HTTP requests to registries"),
     Option("https-proxy", ("--https-proxy",), "proxy for HTTPS requests to registries"),
     Option("no-proxy", ("--no-proxy",), "comma-separated hosts that are reached without a proxy"),
@@ -211,7 +225,7 @@ class Builder(Foreign, frozen=True):
     """Settings of BuildKit: its cache, and the rights of builds."""
 
     def check(self, value: Any) -> None:
-        rights = _named(_named(value).get("entitlements"))
+        rights = lowered(lowered(value).get("entitlements"))
         if rights.get("network-host") is False:
             raise InvalidArgument(
                 f"{self.key}: entitlements: network-host: False can't be had: a build gets the host's network when its "
@@ -219,7 +233,7 @@ class Builder(Foreign, frozen=True):
             )
 
 
-def _named(value: Any) -> dict[str, Any]:
+def lowered(value: Any) -> dict[str, Any]:
     """An object of daemon.json by keys in lower case; dockerd takes both cases."""
     return {str(key).lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
 
@@ -243,7 +257,7 @@ FOREIGN: tuple[Foreign, ...] = (
     Foreign("ip-forward", "containers reach other hosts by it", "switch", harmless=(True,)),
     Foreign("experimental", "there is nothing experimental to turn on", "switch"),
     Foreign("features", "what Shoal has is always on", "object", "feature"),
-    Builder("builder", "build cache is removed by docker builder prune only", "object"),
+    Builder("builder", "only its gc section has an effect", "object"),
     Foreign("raw-logs", "log lines have full times and no colours", "switch"),
     Foreign("network-control-plane-mtu", "managers and nodes talk by TCP", "number"),
     Foreign("network-diagnostic-port", "shoald debug network-check tells what it would", "number"),

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from daemon import version
-from daemon.config import configfile, defaults
+from daemon.config import configfile, defaults, gc
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
 from daemon.config.parse import READERS, AddressPool, number, runtime_command
 from daemon.hosts import DEFAULT_HOST
 from worker.engine.containers.config.defaults import Defaults
+from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.idmap import SAME, IdMap
 from worker.engine.networks.firewall.rules import ANY
 
@@ -86,6 +87,9 @@ class Config(msgspec.Struct, frozen=True):
     max_concurrent_downloads: int = 3
     max_concurrent_uploads: int = 5
     max_download_attempts: int = 5
+    pull_from_peers: bool = True
+    image_policy: ImagePolicy = ImagePolicy()
+    builder_gc: tuple[CacheRule, ...] = ()
     http_proxy: str = ""
     https_proxy: str = ""
     no_proxy: str = ""
@@ -182,7 +186,10 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     for option in ALL:
         if option.kind == "number":
             refusals.read(settings, option.key, partial(number, option.key))
-    idle = []
+    idle, builder_gc = _read_builder(settings)
+    image_policy = ImagePolicy()
+    with refusals.gathered():
+        image_policy = gc.take_image_policy(settings)
     for foreign in FOREIGN:
         if foreign.key in settings:
             with refusals.gathered():
@@ -200,7 +207,23 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
         if isinstance(value, list):
             values[key] = tuple(str(item) for item in value)
     values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
-    return Config(**values, containers=containers, without_effect=tuple(idle))
+    return Config(
+        **values, containers=containers, image_policy=image_policy, builder_gc=builder_gc, without_effect=tuple(idle)
+    )
+
+
+def _read_builder(settings: dict[str, Any]) -> tuple[list[str], tuple[CacheRule, ...]]:
+    """Takes `gc` out of `builder`. An invalid one is reported and has no effect: earlier releases started with it."""
+    builder = settings.get("builder")
+    if not isinstance(builder, dict):
+        return [], ()
+    settings["builder"] = {key: value for key, value in builder.items() if key.lower() != "gc"}
+    if not settings["builder"]:
+        del settings["builder"]
+    try:
+        return [], gc.cache_rules(builder)
+    except InvalidArgument as error:
+        return [error.message], ()
 
 
 def _read_exec_opts(settings: dict[str, Any]) -> list[str]:

@@ -10,6 +10,7 @@ from api.server.backends import ImagePinner
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from base.supervise import TaskOwner
+from daemon.config.settings import Config
 from daemon.engine import Engine
 from daemon.swarm.state import is_member
 from worker.distribution.link import SwarmLink
@@ -17,18 +18,16 @@ from worker.distribution.replication import Replication
 from worker.distribution.taskimages import TaskImageSource
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from daemon.swarm.node import SwarmMember
 
 
 class SwarmImages:
     """Satisfies `api.server.backends.ImagePinner`. One per daemon."""
 
-    def __init__(self, engine: Engine, swarm_directory: Path) -> None:
+    def __init__(self, engine: Engine, config: Config) -> None:
         self._engine = engine
-        self._directory = swarm_directory
-        self.source = TaskImageSource(engine.store, engine.registries)
+        self._directory = config.data_root / "swarm"
+        self.source = TaskImageSource(engine.store, engine.registries, pull_from_peers=config.pull_from_peers)
         self._replication = Replication(engine.store, self.source)
         self._pins: ImagePinner | None = None
         engine.store.needed_by_services = self._pinned

@@ -43,7 +43,9 @@ REGISTRY_S = 10.0
 class TaskImageSource:
     """Satisfies `worker.exec.images.ImageApi`. One per engine."""
 
-    def __init__(self, store: ImageStore, registries: Registries) -> None:
+    def __init__(self, store: ImageStore, registries: Registries, *, pull_from_peers: bool = True) -> None:
+        """`pull_from_peers`: ask other nodes for the images of registries too."""
+        self._pull_from_peers = pull_from_peers
         self._store = store
         self._registries = registries
         self.downloads = Downloads()
@@ -94,6 +96,8 @@ class TaskImageSource:
 
     async def _locate(self, download: Download, limit_s: float | None = None) -> PeerFetch:
         link = self.link
+        if download.image.reference and not self._pull_from_peers:
+            raise Unavailable("pull-from-peers is turned off")
         if link is None:
             raise Unavailable("this node is not in a swarm")
         try:

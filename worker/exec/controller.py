@@ -151,7 +151,8 @@ class Controller:
             self._barrier.track(self.task, status)
 
     async def _move(self, status: TaskStatus) -> None:
-        log.info(
+        log.log(
+            logging.INFO if status.state in (TaskState.FAILED, TaskState.REJECTED) else logging.DEBUG,
             "task state task_id=%s service=%s from=%s to=%s desired=%s err=%s",
             self.task.id, self.task.service_name, self.status.state.label, status.state.label,
             self.task.desired_state.label, status.err,

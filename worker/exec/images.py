@@ -112,7 +112,7 @@ class TaskImages:
                 # The first progress comes with the registry's response: a download may take its time.
                 await self._images.pull(reference, auth, lambda message: limit.reschedule(None))
         except (ShoalError, TimeoutError) as error:
-            log.info("the image that is here is used image=%s reason=%s", reference, str(error) or "no answer")
+            log.debug("using the local image image=%s reason=%s", reference, str(error) or "no answer")
             return False
         return True
 

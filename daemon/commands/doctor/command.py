@@ -13,9 +13,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, Unavailable
-from api.types.system import SelfTestResult, StalledPath, SwarmInfo, SystemInfo
+from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.architectures import unsupported
-from daemon.commands.doctor import firewall, host, hostfacts, kernel, paths, recovery, selftest, swarm, swarmfacts
+from daemon.commands.doctor import firewall, host, hostfacts, kernel, logs, paths, recovery, selftest, swarm, swarmfacts
 from daemon.commands.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
 from daemon.commands.doctor.hostfacts import PortWanted
 from daemon.config import settings as daemon_config
@@ -94,6 +94,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
     lost = await swarmfacts.losses(client) if about is not None else None
     stalled = await _stalled_paths(client) if about is not None else []
+    rotation = await _log_rotation(client) if about is not None else None
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
@@ -102,6 +103,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
+        *(logs.judge(rotation) if rotation is not None else ()),
         *host.judge(looking.result(), running=about is not None),
         *([await _self_test(client)] if about is not None else ()),
         *firewall.judge(base_chains, running=about is not None, wanted=reached),
@@ -121,6 +123,12 @@ async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:
     with suppress(Unavailable):  # a daemon before 0.2.0
         return await client.get("/debug/stalled-paths", list[StalledPath])
     return []
+
+
+async def _log_rotation(client: swarmfacts.DaemonClient) -> LogRotation | None:
+    with suppress(Unavailable):  # a daemon before 0.2.0
+        return await client.get("/debug/log-rotation", LogRotation)
+    return None
 
 
 def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:

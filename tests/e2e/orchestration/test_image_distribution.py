@@ -121,3 +121,21 @@ def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None
     docker.ok("service", "update", "-d", *moved, "outage")
     api.until(lambda: holders(swarm_lab, image, "w2"), "outage", "the image to arrive")
     runs(api, "outage", image, 1)
+
+
+@pytest.mark.thorough
+def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
+    with running(f"{RUN}-gc", managers=1, workers=1, daemon_args=["--image-gc-max-age=1s"]) as lab:
+        swarm.form(lab)
+        docker, api = Current(lab.socket("m1")), Swarm(lab)
+        docker.ok("swarm", "update", "--task-history-limit", "0")
+        built = [build(docker, "ages", "0")]
+        docker.ok("service", "create", "-d", "--name", "ages", "--constraint", "node.role==worker", "ages")
+        for version in "12":
+            runs(api, "ages", built[-1], 1)
+            built.append(build(docker, "ages", version))
+            docker.ok("service", "update", "-d", "--force", "ages")
+        runs(api, "ages", built[-1], 1)
+        until(lambda: holders(lab, built[0], "m1", "w1") == ["m1"] or None, timeout_s=30, what="the oldest build to go")
+        assert [holders(lab, image, "m1", "w1") for image in built[1:]] == [["m1", "w1"]] * 2
+        assert "task state" not in lab.log("w1").read_text()

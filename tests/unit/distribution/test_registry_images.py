@@ -74,7 +74,7 @@ async def test_a_replacement_gets_its_image_while_the_registry_is_down(
         cluster.deploy(name, None, new, ran=(old,))
         await new.source.pull_missing(name, None)
         assert (await new.store.resolve(name)).id == IMAGE.id
-        assert await old.store.remove_task_image(IMAGE.id)
+        await old.store.remove(IMAGE.id, force=True)
 
 
 async def test_a_registry_that_refuses_is_believed(cluster: Cluster, registry: RegistryServer) -> None:

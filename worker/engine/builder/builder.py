@@ -112,7 +112,9 @@ class Builder:
     async def build(self, request: BuildRequest, body: AsyncIterator[bytes], report: Report) -> str:
         """See `classic_build`. Raises Cancelled after `cancel`."""
         with self.builds.timed(), self._running.named(request.build_id):
-            return await classic_build(self._tools, request, body, report)
+            image = await classic_build(self._tools, request, body, report)
+        await self._store.amend(image, cache_only=False)
+        return image
 
     def cancel(self, build_id: str) -> None:
         """See `RunningBuilds.cancel`."""
@@ -164,6 +166,8 @@ class Builder:
         of the client's responses."""
         with self.builds.timed():
             built = await solve(self._tools, request, client)
+        for image in {built.image, *built.platforms.values()}:
+            await self._store.amend(image, cache_only=False)
         self._store.publish("create", built.image, built.image)
         return built
 

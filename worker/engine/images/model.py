@@ -40,6 +40,8 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """Removed by force while a container held the image: gone from every list, kept until the last holder lets go."""
     built: bool = False
     """Made by a build step on this host. Later builds may reuse the image for the same step."""
+    cache_only: bool = False
+    """A build step that was never a build's result, nor had a name: `builder.gc` may remove it."""
     brought_ns: int = 0
     """When a user last loaded or pulled the image."""
     for_tasks: bool = False

@@ -224,7 +224,8 @@ class ImageStore:
             await self.disk.run(self._sync)
             faultpoint.reach("image.synced")
         async with self._change:
-            old, now = self.index.images.get(image) or ImageRecord(id=image, for_tasks=True), self._clock.now_ns()
+            old = self.index.images.get(image) or ImageRecord(id=image, cache_only=True, for_tasks=True)
+            now = self._clock.now_ns()
             named = [str(reference) for reference in references]
             record = msgspec.structs.replace(
                 old,
@@ -233,6 +234,7 @@ class ImageStore:
                 tagged_ns=now if named and not brought else old.tagged_ns,
                 removed=False,
                 built=built or old.built,
+                cache_only=built and not named and old.cache_only,
                 brought_ns=now if brought and not for_tasks else old.brought_ns,
                 for_tasks=for_tasks and old.for_tasks,
                 unused_since_ns=0,
@@ -370,7 +372,7 @@ class ImageStore:
         images = {behind.image, *behind.platforms.values()}
         now = self._clock.now_ns()
         records = [
-            msgspec.structs.replace(record, tagged_ns=now, for_tasks=record.for_tasks and for_tasks)
+            msgspec.structs.replace(record, tagged_ns=now, cache_only=False, for_tasks=record.for_tasks and for_tasks)
             for record in map(self.index.images.__getitem__, sorted(images))
         ]
         changes = [Put(IMAGES, record.id, record) for record in records]
@@ -459,10 +461,10 @@ class ImageStore:
         return untagged + [ImageRemoved(deleted=digest) for digest in gone]
 
     async def remove_task_image(self, image: str) -> bool:
-        """Remove an image with its names, if only tasks have asked for it and nothing uses it. Returns whether it was
-        removed."""
+        """Remove an image with its names, if only tasks have asked for it and it is still marked as unused. Returns
+        whether it was removed."""
         async with self._change:
-            if self.pins[image] or not self.index.collectable(image):
+            if self.pins[image] or not self.index.collectable(image) or not self.index.images[image].unused_since_ns:
                 return False
             names, attributes = self.index.references_of(image), self.attributes(image, image)
             await self._apply(names, [image])

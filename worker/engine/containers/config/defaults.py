@@ -29,6 +29,8 @@ class Defaults(msgspec.Struct, frozen=True):
     """The names in the setting `runtimes`."""
     cdi_spec_dirs: tuple[str, ...] = CDI_DIRECTORIES
     """The places of files about devices."""
+    rotate_logs: bool = False
+    """json-file logs without `max-size` are rotated too. This is no setting; see daemon/logrotation.py."""
 
     def fill_in(self, host: HostConfig) -> HostConfig:
         """The same configuration, with the defaults in all open fields but the runtime."""

@@ -162,7 +162,10 @@ class Starter:
             id=record.id,
             bundle=deps.layout.bundle(record.id),
             spec=apply(build(settings(record, deps.layout, around, deps.host), deps.host), around.edits),
-            io=replace(process_io(record, deps.layout), owner=deps.remap_of(record).ids.root),
+            io=replace(
+                process_io(record, deps.layout, rotate_logs=deps.defaults.rotate_logs),
+                owner=deps.remap_of(record).ids.root,
+            ),
             exit_file=deps.layout.exit_file(record.id),
             runtime=record.host_config.runtime,
         )

@@ -27,6 +27,8 @@ DRIVERS = (*LOCAL, *REMOTE)
 SPOOL_FILES, SPOOL_BYTES = 5, 20 * 1024 * 1024
 """Size of the log file for a remote driver until its lines are sent, and for `local` for good, by default: as with
 dockerd."""
+ROTATED_FILES, ROTATED_SIZE = 5, "50m"
+"""The default rotation of json-file logs on a new installation."""
 
 _DETAILS = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
 _GENERAL = frozenset(
@@ -171,9 +173,11 @@ def log_limits(options: Mapping[str, str], *, cache: bool = False) -> tuple[int,
     return largest, files
 
 
-def log_file_limits(config: LogConfig) -> tuple[int, int]:
-    """The rotation of the log file: (bytes, files)."""
+def log_file_limits(config: LogConfig, *, rotate: bool = False) -> tuple[int, int]:
+    """The rotation of the log file: (bytes, files). `rotate`: also for a json-file log without `max-size`."""
     options = config.config or {}
+    if rotate and config.type == "json-file" and not options.get("max-size"):
+        options = {"max-file": str(ROTATED_FILES), **options, "max-size": ROTATED_SIZE}
     if config.type == "local":
         options = {"max-size": str(SPOOL_BYTES), "max-file": str(SPOOL_FILES), **options}
     return log_limits(options, cache=is_remote(config))

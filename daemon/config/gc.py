@@ -1,0 +1,73 @@
+"""Reads the settings of garbage collection. Pure. All functions raise InvalidArgument naming the setting."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from api.errors import InvalidArgument
+from api.types.build import CacheLimits
+from base.clock import parse_duration
+from base.text import size
+from daemon.config.options import lowered
+from worker.engine.gc.policy import MARGIN_PERCENT, CacheRule, ImagePolicy
+
+_FILTERS = ("id", "parent", "type", "description", "inuse", "shared", "private")
+
+
+def take_image_policy(settings: dict[str, Any]) -> ImagePolicy:
+    """Removes its keys from `settings`."""
+    default = ImagePolicy()
+    enabled, age = settings.pop("image-gc", default.enabled), settings.pop("image-gc-max-age", None)
+    threshold = settings.pop("image-gc-threshold", default.threshold_percent)
+    if not MARGIN_PERCENT <= threshold <= 100:
+        raise InvalidArgument(f"image-gc-threshold: {threshold} is not a percentage from {MARGIN_PERCENT} to 100")
+    return ImagePolicy(enabled, default.max_age_ns if age is None else _duration("image-gc-max-age", age), threshold)
+
+
+def cache_rules(builder: Any) -> tuple[CacheRule, ...]:
+    """From the object `builder` of dockerd's daemon.json. Empty: the build cache is not collected."""
+    gc = lowered(lowered(builder).get("gc"))
+    if not gc or gc.get("enabled") is False:
+        return ()
+    policy = gc.get("policy") or []
+    if not isinstance(policy, list) or not all(isinstance(rule, dict) for rule in policy):
+        raise InvalidArgument("builder: gc: policy must be a list of objects")
+    limits = _limits(gc, "default")
+    return tuple(_rule(lowered(rule)) for rule in policy) or (CacheRule(limits if limits != CacheLimits() else None),)
+
+
+def _rule(rule: dict[str, Any]) -> CacheRule:
+    given, filters, unused_for_ns = rule.get("filter") or [], dict[str, list[str]](), 0
+    if not isinstance(given, list):
+        raise InvalidArgument('builder: gc: filter must be a list such as ["unused-for=48h"]')
+    for text in map(str, given):
+        name, _, value = text.replace("==", "=", 1).partition("=")
+        if name in ("unused-for", "until"):
+            unused_for_ns = _duration(f"builder: gc: {name}", value)
+        elif name in _FILTERS:
+            filters.setdefault(name, []).extend([value] if value else [])
+        else:
+            raise InvalidArgument(f"builder: gc: unknown filter {name!r}; use unused-for, {', '.join(_FILTERS)}")
+    return CacheRule(_limits(rule, ""), unused_for_ns, filters)
+
+
+def _limits(given: dict[str, Any], prefix: str) -> CacheLimits:
+    def read(name: str) -> int:
+        text = given.get(f"{prefix}{name.lower()}") or "0"
+        found = size(str(text))
+        if found is None:
+            raise InvalidArgument(f"builder: gc: {prefix}{name}: {text!r} is not a size such as 20GB")
+        return found
+
+    reserved = read("ReservedSpace") or read("KeepStorage")
+    return CacheLimits(reserved=reserved, most=read("MaxUsedSpace"), free=read("MinFreeSpace"))
+
+
+def _duration(key: str, text: Any) -> int:
+    try:
+        found = parse_duration(str(text))
+    except ValueError:
+        found = -1
+    if found < 0:
+        raise InvalidArgument(f"{key}: {text!r} is not a duration such as 72h")
+    return found

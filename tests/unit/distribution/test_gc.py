@@ -1,0 +1,114 @@
+"""Images that tasks have fetched are removed when nothing needs them; users' images never are."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import pytest
+
+from api.errors import Unavailable
+from tests.unit.distribution.cluster import Cluster, Member
+from tests.unit.images.archives import TestImage, files
+from tests.unit.registry.server import RegistryServer
+from worker.engine.gc.images import ImageCollector
+from worker.engine.gc.policy import ImagePolicy
+
+pytestmark = pytest.mark.root
+IMAGES = [TestImage([files({"version": bytes([number])})]) for number in range(4)]
+AT_ONCE = ImagePolicy(max_age_ns=0, threshold_percent=100)
+
+
+async def deploy_all(cluster: Cluster, registry: RegistryServer, member: Member) -> list[str]:
+    """The service ends with the last image, and has the one before it as its previous spec."""
+    names = []
+    for number, image in enumerate(IMAGES):
+        digest = registry.add("app", f"v{number}", image)
+        names.append(f"{registry.host}/app:v{number}" + (f"@{digest}" if number == 2 else ""))
+        cluster.deploy(names[-1], None)
+        await member.source.pull_missing(names[-1], None)
+    return names
+
+
+async def left_after(collector: ImageCollector, member: Member, rounds: int = 2) -> list[int]:
+    for _ in range(rounds):
+        await collector.collect()
+    return [number for number, image in enumerate(IMAGES) if image.id in member.store.index.images]
+
+
+async def test_the_spec_and_the_previous_spec_stay(cluster: Cluster, registry: RegistryServer) -> None:
+    (w1,) = await cluster.add("w1")
+    await deploy_all(cluster, registry, w1)
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    assert await left_after(collector, w1, 1) == [0, 1, 2, 3]
+    assert await left_after(collector, w1, 1) == [2, 3]
+    cluster.deploy("other", None)
+    cluster.deploy("other", None)
+    assert await left_after(collector, w1) == []
+    assert await w1.files() == (set(), set())
+    assert not w1.store.index.references
+
+
+async def test_a_pinned_copy_goes_and_the_build_itself_stays(cluster: Cluster) -> None:
+    m1, m2 = await cluster.add("m1", "m2")
+    for image in IMAGES:
+        cluster.deploy("app", await m1.build("app", image))
+        await m2.source.fetch_pinned(image.id)
+    assert await left_after(ImageCollector(m2.store, AT_ONCE, m2.replication.needed), m2) == [2, 3]
+    assert await left_after(ImageCollector(m1.store, AT_ONCE, m1.replication.needed), m1) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("claim", ["pull", "pull before", "tag", "load", "container", "task"])
+async def test_an_image_that_somebody_has_asked_for_stays(
+    cluster: Cluster, registry: RegistryServer, claim: str
+) -> None:
+    (w1,) = await cluster.add("w1")
+    if claim == "pull before":
+        registry.add("app", "other", IMAGES[0])
+        await w1.registries.pull(f"{registry.host}/app:other")
+    name = (await deploy_all(cluster, registry, w1))[0]
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    await collector.collect()
+    claims: dict[str, Any] = {
+        "pull": lambda: w1.registries.pull(name),
+        "tag": lambda: w1.store.tag(name, "mine", "latest"),
+        "load": lambda: w1.build("loaded", IMAGES[0]),
+        "container": lambda: w1.store.hold(IMAGES[0].id, "container"),
+        "task": lambda: w1.source.resolve(name),
+    }
+    if claim in claims:
+        await claims[claim]()
+    assert await left_after(collector, w1, 1 if claim == "task" else 3) == [0, 2, 3]
+
+
+async def test_nothing_is_removed_without_the_leader(cluster: Cluster, registry: RegistryServer) -> None:
+    (w1,) = await cluster.add("w1")
+    await deploy_all(cluster, registry, w1)
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    await collector.collect()
+    w1.source.link = None
+    with pytest.raises(Unavailable):
+        await collector.collect()
+    assert await left_after(collector, w1, 0) == [0, 1, 2, 3]
+
+
+async def test_young_images_go_only_under_disk_pressure_and_the_longest_unused_first(
+    cluster: Cluster, registry: RegistryServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (w1,) = await cluster.add("w1")
+    await deploy_all(cluster, registry, w1)
+    needed, other_data = {image.id for image in IMAGES}, 72
+
+    async def ask() -> Collection[str]:
+        return needed
+
+    async def used_percent() -> float:
+        return other_data + 3 * len(w1.store.index.images)
+
+    collector = ImageCollector(w1.store, ImagePolicy(), ask)
+    monkeypatch.setattr(collector, "_used_percent", used_percent)
+    for number in (3, 0, 1, 2):
+        needed.remove(IMAGES[number].id)
+        assert await left_after(collector, w1) == [0, 1, 2, 3]
+    other_data = 73
+    assert await left_after(collector, w1) == [1, 2]

@@ -1,0 +1,1 @@
+"""Garbage collection: images that only tasks have asked for, and the build cache."""

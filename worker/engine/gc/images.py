@@ -1,0 +1,56 @@
+"""Removes images that tasks have pulled and nothing needs any more. What a user has pulled, built, loaded or tagged
+is never removed (`ImageRecord.for_tasks`)."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Awaitable, Callable, Collection
+
+from worker.engine.gc.policy import MARGIN_PERCENT, ImagePolicy
+from worker.engine.images.store import ImageStore
+
+log = logging.getLogger(__name__)
+
+
+class ImageCollector:
+    def __init__(
+        self, store: ImageStore, policy: ImagePolicy, needed: Callable[[], Awaitable[Collection[str]]]
+    ) -> None:
+        """`needed` returns the images that services need, or raises a ShoalError if that is unknown."""
+        self._store = store
+        self._policy = policy
+        self._needed = needed
+
+    async def collect(self) -> None:
+        """One round. An image is removed at the earliest in the round after the one that found it unneeded: a task
+        that was assigned during the question has claimed it by then."""
+        store, index = self._store, self._store.index
+        known = [record.id for record in index.visible() if record.for_tasks]
+        if not known:
+            return
+        needed, now = await self._needed(), store.now_ns()
+        unused: list[tuple[int, str]] = []
+        for image in known:
+            if image in needed or not index.collectable(image):
+                await store.amend(image, unused_since_ns=0)
+            elif since := index.images[image].unused_since_ns:
+                unused.append((since, image))
+            else:
+                await store.amend(image, unused_since_ns=now)
+        limit = self._policy.threshold_percent
+        if unused and await self._used_percent() >= limit:
+            limit -= MARGIN_PERCENT
+        for since, image in sorted(unused):
+            expired = now - since >= self._policy.max_age_ns
+            if not expired and await self._used_percent() < limit:
+                break
+            if await store.remove_task_image(image):
+                log.info("removed an unused image id=%s reason=%s", image, "age" if expired else "disk pressure")
+                await store.unpacker.settled()
+
+    async def _used_percent(self) -> float:
+        """As `df` counts: blocks that are reserved for root are not free."""
+        disk = await self._store.disk.run(os.statvfs, self._store.layers.root)
+        used = disk.f_blocks - disk.f_bfree
+        return 100 * used / (used + disk.f_bavail) if used else 0.0

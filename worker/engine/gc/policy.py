@@ -1,0 +1,71 @@
+"""What garbage collection may remove, and when. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from api.types.build import CacheLimits
+from base.clock import NS
+from worker.engine.images.model import Index
+
+MARGIN_PERCENT: Final = 5
+"""Under disk pressure, images are removed until the disk is this far below the threshold."""
+
+
+class ImagePolicy(msgspec.Struct, frozen=True):
+    enabled: bool = True
+    max_age_ns: int = 7 * 24 * 3600 * NS
+    """How long an image stays after the last service or container that needed it."""
+    threshold_percent: int = 85
+    """When this share of the disk is used, unneeded images are removed whatever their age."""
+
+
+class CacheRule(msgspec.Struct, frozen=True):
+    """An entry of `builder.gc.policy`."""
+
+    limits: CacheLimits | None = None
+    """None: shares of the disk (`default_limits`)."""
+    unused_for_ns: int = 0
+    filters: Mapping[str, Sequence[str]] = msgspec.field(default_factory=dict)
+
+
+def default_limits(disk_bytes: int) -> CacheLimits:
+    return CacheLimits(reserved=disk_bytes // 10, most=disk_bytes * 4 // 5, free=disk_bytes // 5)
+
+
+def removable_steps(index: Index, pinned: Collection[str]) -> set[str]:
+    """The images that exist only as cached build steps. A step below a build's result is part of that result.
+
+    Args:
+        pinned: images that a running build uses.
+    """
+    named = {*index.references.values(), *index.companions()}
+    found = {
+        record.id
+        for record in index.visible()
+        if record.cache_only and record.id not in named and record.id not in pinned and not index.holds.get(record.id)
+    }
+    for image in index.images.keys() - found:
+        while (image := index.images[image].parent) in found:
+            found.remove(image)
+    return found
+
+
+def with_descendants(index: Index, images: Collection[str]) -> list[str]:
+    """These images and all that were built on them, each before its parent."""
+    found, waiting = set[str](), [image for image in images if image in index.images]
+    while waiting:
+        if (image := waiting.pop()) not in found:
+            found.add(image)
+            waiting += index.children(image)
+
+    def depth(image: str) -> int:
+        count = 0
+        while (image := index.images[image].parent) in found:
+            count += 1
+        return count
+
+    return sorted(found, key=depth, reverse=True)
