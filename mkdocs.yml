@@ -19,6 +19,7 @@ nav:
       - follow.md
       - rebalance.md
       - observing.md
+      - swarm-wide.md
       - disk-space.md
       - managers.md
       - plugins.md

@@ -49,7 +49,7 @@ from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
 from daemon.hosts import names_of, split_host
-from daemon.listeners import forget_sockets, listen, open_sockets, unix_path
+from daemon.listeners import forget_sockets, listen, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.selftest import SelfTest
@@ -57,6 +57,7 @@ from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
+from daemon.swarmwide.api import SwarmWideApi
 from daemon.system import System
 from daemon.ui.embedded import EmbeddedUi
 from worker.engine.builder.importing import Importer
@@ -86,6 +87,7 @@ class Daemon:
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
         self._images = SwarmImages(self._engine, config)
+        swarm_wide = SwarmWideApi(self._engine.containers, authz)
         self._swarm = Swarm(
             config,
             task_engine(
@@ -95,7 +97,7 @@ class Daemon:
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
-            [self._images.run],
+            [self._images.run, swarm_wide.run],
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
@@ -132,14 +134,11 @@ class Daemon:
             *service_logs.routes(self._swarm),
             *ui.routes(self._ui),
         ]
-        self._app = App(
-            routes,
-            server_name=f"Shoal/{VERSION}",
-            cors_headers=config.api_cors_header,
-            names=self._called,
-            strict=True,
+        new_app = partial(
+            App, server_name=f"Shoal/{VERSION}", cors_headers=config.api_cors_header, names=self._called, strict=True
         )
-        self._app.authz = authz
+        self._app, self._swarm_wide_app = new_app(routes), new_app(swarm_wide.routes(routes))
+        self._app.authz = self._swarm_wide_app.authz = authz
         self._open = contextlib.AsyncExitStack()
         self.host_ends = False
         """Then containers end with the daemon."""
@@ -156,12 +155,16 @@ class Daemon:
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             stack.push_async_callback(self._app.close)
+            stack.push_async_callback(self._swarm_wide_app.close)
             stack.push_async_callback(self._tunnel_api.close)
             if self._config.metrics_addr:
                 await self._report_metrics(stack)
             await self._ui.start(self._app, stack)
             await self._engine.containers.returned()
-            await listen(self._app, self._config, self._sockets)
+            await listen(
+                self._swarm_wide_app if self._config.swarm_wide_api else self._app, self._config, self._sockets
+            )
+            await listen_swarm_wide(self._swarm_wide_app, self._config, self._sockets, stack)
             self._gc.start()
             stack.push_async_callback(self._gc.close)
             stack.callback(forget_sockets, self._config, self._sockets)
@@ -173,7 +176,7 @@ class Daemon:
         metrics = Metrics(self._engine, self._system, self._swarm, containers=self._config.metrics_containers)
         metrics.start()
         stack.push_async_callback(metrics.close)
-        self._app.observe = metrics.observe
+        self._app.observe = self._swarm_wide_app.observe = metrics.observe
         run = self._config.exec_root
         server = Unprivileged(User.METRICS, "daemon.metrics.server", run, metrics.answering.listen)
         stack.push_async_callback(server.close)

@@ -22,6 +22,7 @@ from daemon.hosts import DEFAULT_HOST, split_host
 
 log = logging.getLogger(__name__)
 BACKLOG = 1024
+SWARM_WIDE_SOCKET = "swarm.sock"
 SECOND_THOUGHTS_S = 15.0
 """Time to stop a daemon that is about to open this machine to everybody, perhaps by mistake."""
 LEAVING_S = 3.0
@@ -84,6 +85,21 @@ async def listen(app: App, config: Config, given: Sequence[socket.socket] = ()) 
                 factory = tls.secured(factory, security)
             await listen_on(app, factory, address, port)
         log.info("listening host=%s", host)
+
+
+async def listen_swarm_wide(
+    app: App, config: Config, given: Sequence[socket.socket], stack: contextlib.AsyncExitStack
+) -> None:
+    """Serve on the second socket, for the group of the main one. The daemon starts even if that fails."""
+    path, main = config.exec_root / SWARM_WIDE_SOCKET, unix_path(config, given)
+    try:
+        sock = _unix_socket(path, str(main.stat().st_gid) if main is not None else "")
+    except (OSError, Conflict) as error:
+        log.warning("failed to open the swarm-wide socket path=%s error=%s", path, error)
+        return
+    stack.callback(path.unlink, missing_ok=True)
+    loop = asyncio.get_running_loop()
+    app.add_listener(await loop.create_unix_server(app.protocol_factory(), sock=sock, backlog=BACKLOG))
 
 
 async def listen_privately(app: App, path: Path) -> None:

@@ -189,6 +189,12 @@ OPTIONS: tuple[Option, ...] = (
     Option("ui", ("--ui",), "address:port for the web UI; get a login link with shoald open --key"),
     Option("ui-read-only", ("--ui-read-only",), "make the web UI read-only", "switch"),
     Option("api-cors-header", ("--api-cors-header",), "origin from which browsers may call the API"),
+    Option(
+        "swarm-wide-api",
+        ("--swarm-wide-api",),
+        "on a manager, list and reach the containers of all nodes on every socket, as on swarm.sock",
+        "switch",
+    ),
     Option("swarm-root-ca", ("--swarm-root-ca",), "PEM file with the root CA certificate and key for a new swarm"),
     Option(
         "swarm-default-advertise-addr",

@@ -113,6 +113,7 @@ class Config(msgspec.Struct, frozen=True):
     ui_read_only: bool = False
     api_cors_header: str = ""
     swarm_default_advertise_addr: str = ""
+    swarm_wide_api: bool = False
     swarm_root_ca: Path | None = None
     without_effect: tuple[str, ...] = ()
     """Settings of dockerd without an effect here, each with the reason."""

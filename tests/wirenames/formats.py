@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import imagetransfer, peers
+from api.types import imagetransfer, peers, remotecontainers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -63,6 +63,8 @@ ENGINE_TABLES = {
 FILES_AND_MESSAGES = {
     "backup": backup.Backup,
     "build cache mount": cachemounts.CacheMountInfo,
+    "container lookup": remotecontainers.ContainerLookup,
+    "container match": remotecontainers.ContainerMatch,
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,

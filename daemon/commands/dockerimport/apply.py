@@ -58,7 +58,9 @@ def look(engine: Engine) -> Existing:
         volumes={each["Name"] for each in volumes},
         empty={each["Name"] for each in volumes if _is_empty(each)},
         networks={each["Name"] for each in engine.get("/networks")},
-        containers={name.strip("/") for each in engine.get("/containers/json", all=1) for name in each["Names"]},
+        containers={
+            name.strip("/") for each in engine.get("/containers/json", local=1, all=1) for name in each["Names"]
+        },
     )
 
 
@@ -128,7 +130,7 @@ class Importer:
 
     def _sweep(self) -> None:
         """Take away the leftovers of a killed import."""
-        for each in self._engine.get("/containers/json", all=1, filters={"status": ["created"]}):
+        for each in self._engine.get("/containers/json", local=1, all=1, filters={"status": ["created"]}):
             if any(name.strip("/").startswith(HALF_MADE) for name in each["Names"]):
                 self._engine.delete(f"/containers/{each['Id']}", force=1)
 
@@ -154,7 +156,7 @@ class Importer:
             return
         if volume.linked:
             self._reporter.note(f"a link leads to its data: {volume.linked}")
-        if self._engine.get("/containers/json", filters={"volume": [volume.name]}):
+        if self._engine.get("/containers/json", local=1, filters={"volume": [volume.name]}):
             raise Conflict("it is there, empty, and a running container uses it")
         if volume.name in self._used:
             self._reporter.note("a running container uses it there: it may have been caught in the middle of a change")

@@ -1,0 +1,66 @@
+"""Who may reach a node's containers, and responses of other nodes that are cut off or malformed."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from api.errors import Forbidden, Unavailable
+from api.rpc.server import Subject
+from api.rpc.swarm_methods import MANAGER, WORKER
+from base.supervise import alongside
+from daemon.swarmwide.api import SwarmWideApi
+from daemon.swarmwide.client import Exchange
+
+CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+
+@pytest.mark.parametrize(("node_id", "role"), [("w1", WORKER), ("demoted", MANAGER), ("m1", WORKER)])
+async def test_only_a_current_manager_is_served(node_id: str, role: str) -> None:
+    handlers: dict[str, Any] = {}
+    member: Any = SimpleNamespace(
+        peers=SimpleNamespace(serve=handlers.__setitem__), remote_managers=lambda: [("m1", "10.0.0.1:2377")]
+    )
+    containers: Any = SimpleNamespace(execs=None)
+    async with alongside(SwarmWideApi(containers, None).run(member)):
+        await asyncio.sleep(0)
+        assert len(handlers) == 2
+        for handler in handlers.values():
+            with pytest.raises(Forbidden, match=f"node {node_id} is not a manager"):
+                await handler(SimpleNamespace(peer=Subject(node_id, role, "swarm")))
+
+
+async def body_of(response: bytes, size: int) -> bytes:
+    pieces = iter([response[at : at + size] for at in range(0, len(response), size)])
+
+    async def read() -> bytes:
+        return next(pieces, b"")
+
+    stream: Any = SimpleNamespace(read=read)
+    exchange = Exchange(stream)
+    await exchange.read_head()
+    return await exchange.body()
+
+
+@pytest.mark.parametrize("size", [1, 7, 1000])
+async def test_a_body_is_the_same_however_it_arrives(size: int) -> None:
+    assert await body_of(CHUNKED + b"3\r\na\r\n\r\nA\r\n0123456789\r\n0\r\n\r\n", size) == b"a\r\n0123456789"
+    assert await body_of(b"HTTP/1.1 404 Not Found\r\ncontent-length: 2\r\n\r\n{}", size) == b"{}"
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        b"",
+        b"hello\r\n\r\n",
+        CHUNKED + b"3\r\nabc\r\n",
+        CHUNKED + b"-1\r\n",
+        b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab",
+    ],
+)
+async def test_a_broken_response_is_an_error(response: bytes) -> None:
+    with pytest.raises(Unavailable, match=r"broke off|malformed"):
+        await body_of(response, 1000)
