@@ -99,9 +99,11 @@ def test_standalone_containers_streams_and_terminals(swarm_lab: Lab, tmp_path: P
         assert "No such container: absent" in docker.bad("logs", "absent").err
         assert "db" not in everywhere(swarm_lab, "w2").ok("ps"), "a worker shows only itself"
 
-        with container(swarm_lab, "w2", "echo", "sh", "-c", "read line; echo got $line; exit 4"):
-            attached = docker.run("attach", "echo", stdin="this\n")
-            assert (attached.code, attached.out) == (4, "got this\n")
+        script = "read line; echo got $line; exit 4"
+        with container(swarm_lab, "w2", "echo", "sh", "-c", script), docker.terminal("attach", "echo") as terminal:
+            terminal.type("this\n")
+            terminal.expect("got this")
+            assert terminal.wait() == 4
         with container(swarm_lab, "w2", "db") as second:
             assert "several nodes (w1, w2)" in docker.bad("exec", "db", "true").err
             assert docker.ok("exec", second, "hostname") == second[:12]

@@ -14,6 +14,7 @@ from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.releases import RELEASES, unpack
 
 
 def build(docker: Docker, name: str, version: str) -> str:
@@ -132,3 +133,31 @@ def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
         until(lambda: holders(lab, built[0], "m1", "w1") == ["m1"] or None, timeout_s=30, what="the oldest build to go")
         assert [holders(lab, image, "m1", "w1") for image in built[1:]] == [["m1", "w1"]] * 2
         assert "task state" not in lab.log("w1").read_text()
+
+
+@pytest.mark.thorough
+def test_a_swarm_with_nodes_of_the_last_release(tmp_path: Path) -> None:
+    old = unpack(RELEASES[0], tmp_path)
+    with running(f"{RUN}-mixed", managers=2, workers=1) as lab:
+        for host in ("m1", "w1"):
+            lab.stop(host)
+            assert lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
+            lab.power_off(host)
+            lab.start(host, program=old)
+        swarm.form(lab)
+        docker, api = Today(lab.socket("m2")), Swarm(lab, "m2")
+        image, own = build(docker, "mixed", "1"), build(Today(lab.socket("w1")), "mixed", "own")
+        created = docker.run("service", "create", "-d", "--name", "mixed", "--constraint", "node.hostname==m2", "mixed")
+        assert "is not sent to other nodes: m1 runs an older release" in created.err
+        runs(api, "mixed", image, 1)
+        pulled = ("--name", "pulled", "--constraint", "node.hostname==m2", "alpine", "sleep", "1d")
+        docker.ok("service", "create", "-d", *pulled)
+        api.running("pulled")
+
+        lab.stop("m1")
+        lab.start("m1")
+        version = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", "m1", "m2")
+        until(lambda: len(set(docker.run(*version).out.split())) == 1 or None, timeout_s=60, what="the upgrade")
+        spread = ("--constraint-rm", "node.hostname==m2", "--replicas-max-per-node", "1", "--replicas", "3")
+        assert "cannot be sent to w1" in docker.run("service", "update", "-d", *spread, "mixed").err
+        api.until(lambda: sorted(images(api, "mixed")) == sorted([image, image, own]), "mixed", "a task on each", 60)
