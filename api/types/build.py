@@ -97,6 +97,8 @@ class BuildRequest(msgspec.Struct, frozen=True):
     """Logins by registry, as clients name registries (`X-Registry-Config`). BuildKit asks the client instead."""
     build_id: str = ""
     """The client's name for the build, to cancel it."""
+    buildkit: bool = False
+    """`POST /build` with `version=2`: BuildKit's rules apply, also without a session."""
     quiet: bool = False
     aux: bool = False
     """The output names the image of each stage in messages for programs."""

@@ -165,6 +165,7 @@ def build_request(request: web.Request) -> BuildRequest:
         ulimits=_json(request, "ulimits", "ulimits", list[Ulimit]) or [],
         auths=_auths(request),
         build_id=text(request, "buildid") if version >= (1, 38) else "",
+        buildkit=version >= (1, 38) and text(request, "version") == "2",
         aux=version >= (1, 30),
     )
     return by_session(parsed) if _with_session(request) else parsed

@@ -42,6 +42,29 @@ def test_version_2_without_a_session_builds_the_body(images: Api) -> None:
     assert images.ok("GET", "/images/made/json")["Config"]["Labels"]["a"] == "1"
 
 
+def test_version_2_without_a_session_follows_the_rules_of_buildkit(images: Api) -> None:
+    said = built(
+        images,
+        *("FROM busybox AS files", "RUN mkdir /out && touch /out/f && chown 7:8 /out/f"),
+        *("FROM busybox AS unneeded", "RUN false"),
+        *(
+            "FROM busybox",
+            "COPY --from=files /out /out",
+            "VOLUME /v",
+            "RUN mkdir -p /v && echo kept >/v/f && printf said",
+        ),
+        "RUN --mount=type=secret,id=optional true",
+        version="2",
+        t="made",
+    )
+    assert images.output("sh", "-c", "stat -c %u:%g /out/f; cat /v/f", Image="made") == "7:8\nkept\n"
+    assert {"id": "moby.image.id", "aux": {"ID": images.ok("GET", "/images/made/json")["Id"]}} in said
+    assert " said\n" in "".join(message.get("stream", "") for message in said)
+    assert said[-1] == {"stream": "Successfully tagged made:latest\n"}
+    assert built(images, "FROM busybox", "RUN exit 3", version="2")[-1]["errorDetail"]["code"] == 3
+    assert images("POST", "/build", tar(Dockerfile=b"FROM busybox\nNONSENSE"), version="2").status == 400
+
+
 def test_run_without_words_runs_the_images_own_command(images: Api) -> None:
     said = built(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
     assert {"stream": "42\n"} in said

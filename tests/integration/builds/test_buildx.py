@@ -372,3 +372,12 @@ def test_an_impossible_host_name_of_steps_is_refused(docker: Cli, home: Path) ->
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN true\n")
     code, said = docker.told("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
     assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is no host name" in said) == (1, True), said
+
+
+def test_a_policy_is_refused_and_not_ignored(docker: Cli, home: Path) -> None:
+    rule = {"action": "DENY", "selector": {"identifier": "docker-image://*"}}
+    (home / "policy.json").write_text(json.dumps({"rules": [rule]}))
+    docker.environment["EXPERIMENTAL_BUILDKIT_SOURCE_POLICY"] = str(home / "policy.json")
+    code, said = docker.told("build", str(home / "c"))
+    assert code != 0
+    assert "does not enforce build policies" in said

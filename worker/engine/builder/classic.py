@@ -11,19 +11,23 @@ from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument, NotFound, NotSupported
 from api.types.auth import AuthConfig
-from api.types.build import CONTEXT, BuildFailed, BuildRequest
+from api.types.build import CONTEXT, DOCKERFILE, BuildFailed, BuildRequest
 from base.ids import short_id
-from worker.engine.builder.context import Context, open_context
+from worker.engine.builder.context import DEFAULT_DOCKERFILE, Context, open_context
 from worker.engine.builder.contexts import Contexts
 from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
 from worker.engine.builder.dockerfile.parser import parse
 from worker.engine.builder.dockerfile.stages import plan
 from worker.engine.builder.job import Job, Tools, login_for
 from worker.engine.builder.progress import TextReporter
+from worker.engine.builder.solver import solve
 from worker.engine.builder.stagegraph import build, declare_arguments
 from worker.engine.builder.steps.runner import CommandFailed, Runner
+from worker.engine.builder.textclient import TextClient
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.platforms import HOST, wanted_platform
@@ -77,7 +81,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
         async with open_context(
             request.locations.get(CONTEXT, ""), body, request.dockerfile, tools.workspace, tools.disk
         ) as context, tools.store.ingest() as pins:  # fmt: skip
-            image = await _build(tools, request, context, pins, progress)
+            image = await (_solve if request.buildkit else _build)(tools, request, context, pins, progress)
             for tag in tags:
                 await tools.store.tag(image, tag.repository, tag.tag)
                 progress({"stream": f"Successfully tagged {tag.familiar()}\n"})
@@ -124,6 +128,22 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
     if unused:
         reporter.note(f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n")
     reporter.note(f"Successfully built {short_id(image)}\n")
+    return image
+
+
+async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
+    """The image that buildx would get."""
+    async with tools.workspace.directory() as home:
+        await tools.disk.run((home / DEFAULT_DOCKERFILE).write_bytes, context.dockerfile.encode())
+        client = TextClient({CONTEXT: context.files, DOCKERFILE: home}, request.auths, report)
+        arguments = {name: value for name, value in request.build_args.items() if value is not None}
+        try:
+            image = (await solve(tools, replace(request, dockerfile="", build_args=arguments), client)).image
+        except BuildFailed as error:
+            raise error.__cause__ or error  # noqa: B904 - as in `_build`
+        pins.pin(image)
+    report({"id": "moby.image.id", "aux": {"ID": image}})
+    report({"stream": f"Successfully built {short_id(image)}\n"})
     return image
 
 

@@ -74,6 +74,12 @@ class CacheOptions(Message):
     exports: Annotated[list[CacheEntry], 4] = msgspec.field(default_factory=list)
 
 
+class Policy(Message):
+    """Which images, repositories and URLs a build may use."""
+
+    rules: Annotated[list[Empty], 2] = msgspec.field(default_factory=list)
+
+
 class ControlSolve(Message):
     """SolveRequest of Control."""
 
@@ -89,7 +95,10 @@ class ControlSolve(Message):
     entitlements: Annotated[list[str], 9] = msgspec.field(default_factory=list)
     inputs: Annotated[dict[str, Definition], 10] = msgspec.field(default_factory=dict)
     internal: Annotated[bool, 11] = False
+    policy: Annotated[Policy | None, 12] = None
     exporters: Annotated[list[Exporter], 13] = msgspec.field(default_factory=list)
+    policy_session: Annotated[str, 15] = ""
+    """The session on which buildx evaluates a `Dockerfile.rego`."""
 
 
 class ControlSolved(Message):

@@ -117,6 +117,7 @@ class Service:
         noted = InlineCache(any(entry.attributes.get("mode") == "max" for entry in caches)) if caches else None
         async with self._whole(request.ref, owner, exporters, noted, internal=request.internal) as build:
             _refuse_graph(request.definition)
+            _refuse_policy(request)
             check_exporters(exporters, request.cache)
             built: Built | None
             if request.frontend:
@@ -306,6 +307,15 @@ class Service:
 def _read(request: AttestationRequest, owner: Owner) -> BuildRequest:
     inputs = {name: image_of(definition) for name, definition in request.inputs.items()}
     return read(request.frontend, request.options, inputs, host_network=owner.host_network)
+
+
+def _refuse_policy(request: ControlSolve) -> None:
+    """A build that its policy forbids must not succeed."""
+    if request.policy_session or (request.policy is not None and request.policy.rules):
+        raise NotSupported(
+            "cannot build: this builder does not enforce build policies (Dockerfile.rego, --policy, "
+            "EXPERIMENTAL_BUILDKIT_SOURCE_POLICY). Use a builder of the docker-container driver, or remove the policy"
+        )
 
 
 def _refuse_graph(definition: Definition | None) -> None:
