@@ -70,7 +70,7 @@ class System:
 
     def version(self) -> VersionInfo:
         found = VersionInfo(
-            version=VERSION,
+            version=versions.DOCKER_RELEASE,
             api_version=versions.text(versions.NEWEST),
             min_api_version=versions.text(versions.OLDEST),
             git_commit=self._commit,
@@ -92,8 +92,9 @@ class System:
             "Os": found.os,
         }
         found.components = [
-            Component(name="Engine", version=VERSION, details=details),
+            Component(name="Engine", version=found.version, details=details),
             Component(name=self._config.runtime, version=self._runtime_version, details={"GitCommit": ""}),
+            Component(name="Shoal", version=VERSION, details={"GitCommit": self._commit}),
         ]
         return found
 
@@ -152,7 +153,9 @@ class System:
             no_proxy=os.environ.get("NO_PROXY", ""),
             name=socket.gethostname(),
             labels=list(self._config.labels),
-            server_version=VERSION,
+            server_version=versions.DOCKER_RELEASE,
+            shoal_version=VERSION,
+            product_license=f"Shoal {VERSION}",  # the only product name that `docker info` prints
             security_options=[
                 *(["name=apparmor"] if self._host.apparmor_default else []),
                 "name=seccomp,profile=builtin",

@@ -133,6 +133,7 @@ class SystemInfo(Api):
     labels: list[str] = []
     experimental_build: bool = False
     server_version: str = ""
+    shoal_version: Annotated[str, since("1.25")] = ""
     cluster_store: Annotated[str, until("1.41")] = ""
     cluster_advertise: Annotated[str, until("1.41")] = ""
     security_options: list[str] = []
@@ -168,6 +169,7 @@ class PlatformName(Api):
 
 class VersionInfo(Api):
     version: str
+    """Of the Docker release with the same API. Clients of API 1.24, which see no components, get Shoal's."""
     api_version: str
     git_commit: str
     go_version: str

@@ -23,6 +23,9 @@ from api.types.since import ALWAYS, Version, life_of
 OLDEST: Version = (1, 24)
 NEWEST: Version = (1, 51)
 """Clients settle on this version. docs/limits.md names the refused additions after 1.24."""
+DOCKER_RELEASE = "28.5.2"
+"""The Docker release whose API is `NEWEST`. Tools compare `Version` with Docker's numbers, and some accept only three
+numbers."""
 
 _PREFIX = re.compile(r"/v(\d{1,3})\.(\d{1,3})(?=/)")
 

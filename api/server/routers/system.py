@@ -72,11 +72,15 @@ def routes(backend: SystemBackend) -> list[Route]:
         if version_of(request) < (1, 25):
             names = [option.partition(",")[0].removeprefix("name=") for option in found.security_options]
             found.security_options = names
+            found.server_version = found.shoal_version
             found.driver_status = [entry for entry in found.driver_status if entry != SEVERAL_PLATFORMS]
         return reply(request, found)
 
     async def version(request: web.Request) -> web.Response:
-        return reply(request, backend.version())
+        found = backend.version()
+        if version_of(request) < (1, 25):
+            found.version = next((each.version for each in found.components if each.name == "Shoal"), found.version)
+        return reply(request, found)
 
     async def events(request: web.Request) -> web.StreamResponse:
         since, until = _moment(request, "since"), _moment(request, "until")

@@ -28,7 +28,7 @@ export function host({ model, readOnly }) {
       el(`p.verdict${failed.length ? ".bad" : ".good"}`, { role: "status" },
         el("b", null, failed.length ? `${plural(failed.length, "container")} failed` : "All is well"), " ",
         el("span", null, `${running} of ${plural(disk.Containers.length, "container")} running · ${info.NCPU} CPUs, ${bytes(info.MemTotal)} of ` +
-          `memory · Shoal ${info.ServerVersion}`)),
+          `memory · Shoal ${info.ShoalVersion}`)),
       model.alone && !/not a swarm manager\. Use/.test(model.alone) && el("p.quiet", null, model.alone));
     fill(containers, table("Containers", ["Name", "State", "Image", "Ports", "Size", ""],
       disk.Containers.map((each) => [

@@ -47,8 +47,8 @@ function draw() {
 async function loadVersion() {
   versionLoaded = true;
   try {
-    const { Version, GitCommit } = await get("version");
-    version.textContent = `Shoal ${Version}, commit ${GitCommit || "unknown"}`;
+    const { Components, GitCommit } = await get("version");
+    version.textContent = `Shoal ${Components.find((each) => each.Name === "Shoal").Version}, commit ${GitCommit || "unknown"}`;
   } catch {
     version.textContent = ""; // the header reports a daemon that does not respond
   }

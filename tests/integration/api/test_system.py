@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from api.wire.versions import DOCKER_RELEASE
+from daemon import VERSION
 from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 
@@ -89,7 +91,13 @@ def test_settings_that_info_tells() -> None:
 )  # fmt: skip
 def test_version(api: Api) -> None:
     found = api.ok("GET", "/version")
-    engine, runtime = found["Components"]
+    engine, runtime, shoal = found["Components"]
+    info = api.ok("GET", "/info")
+    assert found["Version"] == info["ServerVersion"] == DOCKER_RELEASE
+    assert shoal["Version"] == info["ShoalVersion"] == VERSION
+    assert (shoal["Name"], info["ProductLicense"]) == ("Shoal", f"Shoal {VERSION}")
+    first = api.at("1.24")
+    assert first.ok("GET", "/version")["Version"] == first.ok("GET", "/info")["ServerVersion"] == VERSION
     assert (found["MinAPIVersion"], found["Platform"]) == ("1.24", {"Name": "Shoal"})
     assert (engine["Name"], engine["Version"]) == ("Engine", found["Version"])
     assert engine["Details"]["ApiVersion"] == found["ApiVersion"] == NEWEST

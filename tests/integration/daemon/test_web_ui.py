@@ -18,6 +18,7 @@ import pytest_asyncio
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from daemon import VERSION
 from lab.paths import tool
 from tests.browser import Browser, Tab, compute, shown
 from tests.integration.shoald import Api, running
@@ -55,7 +56,7 @@ async def test_containers_of_a_host(page_api: Api, browser: Browser) -> None:
         tab = await browser.open(link)
         await tab.until_text("1 container failed")
         version = page_api.ok("GET", "/version")
-        await tab.until_text(f"Shoal {version['Version']}, commit {version['GitCommit'] or 'unknown'}")
+        await tab.until_text(f"Shoal {VERSION}, commit {version['GitCommit'] or 'unknown'}")
         await tab.click("a", "web")
         await tab.until_text("note=<img")
         await tab.until("document.querySelector('.log')?.innerText.includes('<script>')")
