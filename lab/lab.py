@@ -19,7 +19,19 @@ import msgspec
 from lab import cgroups, engines, hosts, network
 from lab import sites as places
 from lab import state as states
-from lab.paths import DISK, ROOT, RUN, TOOLS, VENV_BIN, LabError, base_environment, disk_dir, program, run_dir
+from lab.paths import (
+    DISK,
+    HTTP_TOOLS,
+    ROOT,
+    RUN,
+    TOOLS,
+    VENV_BIN,
+    LabError,
+    base_environment,
+    disk_dir,
+    program,
+    run_dir,
+)
 from lab.state import Distance, Engine, Host, Process, State, alive
 from lab.wait import until
 
@@ -289,7 +301,7 @@ class Lab:
         argv = [*program, *launch.argv[1:]] if program else [*launch.argv]
         if env:  # set only inside the host, so that a preloaded library has no effect on the machine itself
             argv = ["env", *(f"{key}={value}" for key, value in env.items()), *argv]
-        path = {"PATH": f"{HOST_BIN}:{(base_environment() | launch.env)['PATH']}"}
+        path = {"PATH": f"{HOST_BIN}:{HTTP_TOOLS}:{(base_environment() | launch.env)['PATH']}"}
         self._set(name, daemon=hosts.start_in(self.name, self.host(name), argv, env=launch.env | path))
 
     def _set(self, name: str, **fields: Process | None) -> None:

@@ -16,6 +16,10 @@ NEWER = TOOLS / "newer"
 """Docker's programs of Debian's next release."""
 NEWEST = TOOLS / "newest"
 """Docker's programs of Debian's unstable release, if `script/bootstrap --newest` could have them."""
+HTTP_TOOLS = TOOLS / "http/launchers"
+"""haproxy, pebble and wrk of Debian 12. Engines on lab hosts find this haproxy."""
+NEWER_HTTP_TOOLS = TOOLS / "newer-http/launchers"
+"""haproxy of Debian 13."""
 VENV_BIN = Path(sys.prefix) / "bin"
 
 # Unix socket paths stay under 108 bytes: keep these short.
