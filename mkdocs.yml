@@ -12,6 +12,7 @@ nav:
       - installing.md
       - switching.md
       - images.md
+      - https.md
       - availability.md
       - draining.md
       - service-options.md
@@ -44,6 +45,7 @@ nav:
       - design/network.md
       - design/failover.md
       - design/ipv6.md
+      - design/http-proxy.md
       - design/raft.md
       - releasing.md
       - DEPENDENCIES.md

@@ -15,7 +15,7 @@ import os
 libc = ctypes.CDLL(None, use_errno=True)
 
 MFD_CLOEXEC, MFD_ALLOW_SEALING = 1, 2
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # numbers from 424 on are the same on every architecture
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438  # numbers from 424 on are the same on every architecture
 
 
 def last_error(what: str = "", path: str | os.PathLike[str] | None = None) -> OSError:
@@ -46,6 +46,11 @@ def memfd_create(name: str, flags: int = MFD_CLOEXEC) -> int:
 def pidfd_open(pid: int) -> int:
     """pidfd_open(2). Raises OSError: ProcessLookupError if there is no such process."""
     return syscall("pidfd_open", _PIDFD_OPEN, pid, 0)
+
+
+def pidfd_getfd(pidfd: int, fd: int) -> int:
+    """pidfd_getfd(2): a copy of another process's descriptor. Raises OSError."""
+    return syscall("pidfd_getfd", _PIDFD_GETFD, pidfd, fd, 0)
 
 
 def pidfd_send_signal(pidfd: int, signal: int) -> None:

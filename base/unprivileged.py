@@ -39,6 +39,7 @@ class User(IntEnum):
     NAMES = 65522
     STACKS = 65523
     """The docker CLI, while it reads compose files of the web UI's users."""
+    HTTP_PROXY = 65530
 
 
 class Unprivileged:

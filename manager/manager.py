@@ -57,6 +57,7 @@ from manager.cluster.roles import role_now
 from manager.cluster.rootrotation import RootKeeper
 from manager.configrollout import ConfigRollout
 from manager.controlapi.control import Control
+from manager.controlapi.featurelevel import check_http_proxy_level
 from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
 from manager.convergence import Convergence
@@ -64,6 +65,8 @@ from manager.cron.loop import CronLoop
 from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.dryrun import DryRun
 from manager.forward import LeaderLink
+from manager.httpproxy.loop import CertificateLoop
+from manager.httpproxy.settings import HttpSettings
 from manager.images.directory import ImageDirectory
 from manager.leadership import Leadership, Loops
 from manager.logs import ServiceLogs
@@ -326,6 +329,7 @@ class Manager:
         ours: ops.Handlers = {
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: dispatcher.get_usage,
+            **HttpSettings(self.store).handlers(),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
@@ -374,6 +378,11 @@ class Manager:
             "reaper": Reaper(self.store).run,
             "dispatcher": parts.dispatcher.run,
             "membership": parts.membership.run,
+            "certificates": CertificateLoop(
+                self.store,
+                lambda view: check_http_proxy_level(view, self._identity.node_id),
+                parts.dispatcher.nodes_have,
+            ).run,
             "root": RootKeeper(self.store).run,
         }
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
+from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
@@ -126,6 +127,20 @@ class RotateRoot(Operation, frozen=True, kw_only=True):
     """Begin to replace the swarm's root certificate and key (ca/rotation.py)."""
 
 
+class UpdateHttpSettings(Operation, frozen=True, kw_only=True):
+    """For leaders of level 3, like the next two."""
+
+    change: HttpSettingsChange
+
+
+class RenewHttpCertificate(Operation, frozen=True, kw_only=True):
+    host: str
+
+
+class GetInternalCa(Operation, frozen=True, kw_only=True):
+    """The certificate of the HTTP proxy's internal CA, which is created on first use."""
+
+
 class RequestTunnel(Operation, frozen=True, kw_only=True):
     """Have a node call a manager. Nothing is written down."""
 
@@ -172,6 +187,9 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "LeaveMember": (LeaveMember, None),
     "MoveMember": (MoveMember, None),
     "RotateRoot": (RotateRoot, None),
+    "UpdateHttpSettings": (UpdateHttpSettings, None),
+    "RenewHttpCertificate": (RenewHttpCertificate, None),
+    "GetInternalCa": (GetInternalCa, str),
     "GetMembers": (GetMembers, Members),
     "GetUses": (GetUsage, Usages),
     "Summon": (RequestTunnel, None),

@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from api.types.cluster import SwarmInit, SwarmJoin
+from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
@@ -165,6 +166,16 @@ class ControlBackend(Protocol):
 
     async def problems(self) -> Sequence[Problem]:
         """All that is wrong now."""
+        ...
+
+    async def http_report(self) -> HttpReport: ...
+
+    async def update_http_settings(self, change: HttpSettingsChange) -> None: ...
+
+    async def renew_http_certificate(self, host: str) -> None: ...
+
+    async def internal_ca(self) -> str:
+        """The certificate of the HTTP proxy's internal CA, which is created on first use."""
         ...
 
 

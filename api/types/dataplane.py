@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.base import Record
+from api.types.httpproxy import HttpListeners, HttpRoute
 
 
 class OverlayPool(Record, frozen=True, kw_only=True):
@@ -70,6 +71,8 @@ class Overlay(Record, frozen=True, kw_only=True):
     """None: the network has no IPv6."""
     node_labels: dict[str, str] = {}
     """Of the ingress network: those of this node's labels that `OverlayPort.at` names."""
+    http_listeners: HttpListeners | None = None
+    """Of the ingress network, if this node runs the HTTP proxy."""
 
 
 class OverlayTask(Record, frozen=True, kw_only=True):
@@ -126,6 +129,18 @@ class OverlayService(Record, frozen=True, kw_only=True):
     """No service, but a user's own container, which is the only task."""
     vip6: str = ""
     """Beside `vip`, on a network with IPv6."""
+    http: HttpRoute | None = None
+    """On the ingress network, for the nodes that run the HTTP proxy."""
+    isolated: bool = False
+    """The tasks are on the ingress network only for the HTTP proxy."""
+
+    @property
+    def without_keys(self) -> OverlayService:
+        """As a node stores it: private keys are not written to its disk."""
+        if self.http is None:
+            return self
+        certificates = [replace(certificate, pem=b"") for certificate in self.http.certificates]
+        return replace(self, http=replace(self.http, certificates=certificates))
 
     @property
     def entrances(self) -> list[OverlayPort]:

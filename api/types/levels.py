@@ -25,6 +25,8 @@ NODE_NETWORKS_LEVEL = 2
 """The first level whose nodes make networks for their tasks."""
 PEERS_LEVEL = 3
 """The first level whose nodes have the peer channel."""
+HTTP_PROXY_LEVEL = 3
+"""The first level whose nodes run the HTTP proxy and isolate its tasks, and whose managers have its tables."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

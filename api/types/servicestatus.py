@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from api.types.base import Api
+from api.types.httpproxy import RouteReport
 from api.types.overview import Problem
 from api.types.swarm import ServiceSpec
 
@@ -105,6 +106,7 @@ class ServiceReport(Api, kw_only=True):
     waiting: list[WaitReport]
     leaving: list[WaitReport]
     problems: list[Problem]
+    http: RouteReport | None = None
 
 
 class PlannedChange(Api, kw_only=True):

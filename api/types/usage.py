@@ -11,6 +11,20 @@ TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
 
 
+class RequestCounts(NamedTuple):
+    requests: int
+    errors: int
+    """Responses with a status of 500 or above."""
+
+
+class ProxyUsage(Record, frozen=True, kw_only=True):
+    """The state of a node's HTTP proxy."""
+
+    error: str = ""
+    services: dict[str, RequestCounts] = {}
+    """By service id, since the start of the proxy's process."""
+
+
 class NodeUsage(Record, frozen=True, kw_only=True):
     """The usage of the whole host, by any program. Reported with heartbeats, and kept in the leader's memory alone."""
 
@@ -21,6 +35,8 @@ class NodeUsage(Record, frozen=True, kw_only=True):
     disk_bytes: int = 0
     """Of the file system with the engine's data; so is the next."""
     disk_size: int = 0
+    http_proxy: ProxyUsage | None = None
+    """None: the node should run no HTTP proxy."""
 
     @property
     def tight(self) -> bool:

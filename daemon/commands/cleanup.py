@@ -21,6 +21,7 @@ from daemon.config import settings as daemon_config
 from daemon.config.settings import Config
 from worker.engine.networks.firewall import firewalld
 from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.httpproxy import supervisor as http_proxy
 from worker.engine.networks.kernel import nft
 from worker.engine.networks.kernel.links import Links
 from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
@@ -73,6 +74,7 @@ def containers_run(config: Config) -> bool:
 
 def clear_host(config: Config) -> None:
     """Remove what only containers need, after the daemon's end."""
+    asyncio.run(http_proxy.remove(config.exec_root / "http"))
     table = table_name(str(config.data_root))
     links = Links()
     try:

@@ -11,6 +11,7 @@ from urllib.parse import quote
 import msgspec
 
 from api.errors import InvalidArgument
+from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from daemon.commands.apiclient import request, socket_of
 from daemon.hosts import DEFAULT_HOST
@@ -63,7 +64,7 @@ def table(reports: Sequence[ServiceReport]) -> str:
     """A row for each service. Columns that no service uses are left out."""
     if not reports:
         return "the swarm has no services"
-    columns = [[title, *(_printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
+    columns = [[title, *(printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
     columns = [column for column in columns if any(column[1:])]
     padded = [[(cell or "-").ljust(max(map(len, column))) for cell in column] for column in columns]
     return "\n".join("  ".join(row).rstrip() for row in zip(*padded, strict=True))
@@ -82,6 +83,11 @@ def _homes_cell(report: ServiceReport) -> str:
     return ",".join(nodes) if len(nodes) <= 3 else f"{len(nodes)} nodes"
 
 
+def _url_cell(report: ServiceReport) -> str:
+    first, *others = report.http.urls if report.http is not None else [""]
+    return f"{first} (+{len(others)})" if others else first
+
+
 def _waiting_cell(report: ServiceReport) -> str:
     reasons = [f"{_LEAVES.get(each.cause, each.cause)}: {each.reason}" for each in report.leaving]
     reasons += [each.reason for each in report.waiting] + [each.what for each in report.problems]
@@ -98,6 +104,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("NEXT RUN", lambda report: _time(report.schedule.next_run) or "none" if report.schedule else ""),
     ("HOME NODES", _homes_cell),
     ("SCALING", lambda report: f"{report.scaling.min}-{report.scaling.max}" if report.scaling else ""),
+    ("URL", _url_cell),
     ("WAITING", _waiting_cell),
 )
 
@@ -108,7 +115,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
 def details(report: ServiceReport) -> str:
     width = max(len(title) for title, _ in SECTIONS) + 2
     return "\n".join(
-        (f"{title}:" if position == 0 else "").ljust(width) + _printable(line)
+        (f"{title}:" if position == 0 else "").ljust(width) + printable(line)
         for title, lines in SECTIONS
         for position, line in enumerate(lines(report))
     )
@@ -161,6 +168,23 @@ def _scaling(report: ServiceReport) -> Iterator[str]:
         yield f"last change: {_time(scaling.last_change)}, {scaling.last_reason}"
 
 
+def route_lines(route: RouteReport | None) -> Iterator[str]:
+    if route is not None:
+        yield f"{', '.join(route.urls)} -> port {route.port}"
+        yield from (f"certificate of {each.host} ({route.tls}): {_certificate(each)}" for each in route.certificates)
+        yield f"{route.requests} requests, {route.errors} with status 5xx"
+
+
+def _certificate(certificate: CertificateReport) -> str:
+    states = {"valid": "valid until ", "expired": "expired ", "missing": "none yet"}
+    parts = [states.get(certificate.state, "") + _time(certificate.not_after)]
+    if certificate.error:
+        parts.append(certificate.error)
+    if next_time := certificate.retry_at or certificate.renews_at:
+        parts.append(f"{'next attempt' if certificate.retry_at else 'renewal'} {_time(next_time)}")
+    return "; ".join(parts)
+
+
 def _homes(report: ServiceReport) -> Iterator[str]:
     if (volumes := report.volumes) is not None:
         yield f"shoal.volumes={volumes.policy}" if volumes.policy else "not enforced without the label shoal.volumes"
@@ -198,6 +222,7 @@ SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] 
     ("Canary", _canary),
     ("Schedule", _schedule),
     ("Scaling", _scaling),
+    ("HTTP", lambda report: route_lines(report.http)),
     ("Home nodes", _homes),
     ("Waiting", _waiting),
     ("Leaving", _leaving),
@@ -210,6 +235,6 @@ def _time(text: str) -> str:
     return f"{text[:10]} {text[11:19]} UTC" if text else ""
 
 
-def _printable(text: str) -> str:
+def printable(text: str) -> str:
     """Labels and error messages are users' text, and must not control the terminal."""
     return "".join(char if char.isprintable() else " " for char in text)

@@ -11,6 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from api.errors import ShoalError
 from api.types.objects import Node, Service, SwarmNetwork, TaskState
 from daemon.metrics.families import histogram
+from daemon.metrics.httpproxy import http_proxy_metrics
 from daemon.swarm.swarm import Swarm
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     yield from _usages(manager)
     if raft.is_leader:  # an alert for each problem, and not for each manager
         yield _problems(manager)
+        yield from http_proxy_metrics(manager.store.view(), manager.dispatcher.usages())
     yield GaugeMetricFamily(
         "shoal_store_index",
         "The index of the log up to which this manager's store stands",

@@ -132,7 +132,7 @@ class SwarmMember:
             clock=clock,
             rng=rng,
             heard=self._heard,
-            usage=HostStats(directory),
+            usage=HostStats(directory, engine.http_proxy_usage),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
             accept_peer=self.peers.accept_relayed,

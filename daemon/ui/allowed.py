@@ -22,6 +22,7 @@ _READS = (
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
+    "swarm/status",
     "secrets",
     "configs",
 )

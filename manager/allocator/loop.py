@@ -10,6 +10,7 @@ import msgspec
 
 from api.errors import ShoalError
 from api.types.objects import Attachment, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
+from api.wire.httplabels import on_ingress
 from api.wire.pools import address_pools
 from base.ids import swarm_id
 from manager.allocator import networks as nets
@@ -150,7 +151,7 @@ class Allocator:
         for service in known.values():
             if batch.full:
                 break
-            if without_mesh and service.spec.on_mesh:
+            if without_mesh and on_ingress(service.spec):
                 self._lacking[service.id] = "no ingress network for its published ports"
                 continue  # a failed update may bring published ports back: its tasks wait for an ingress network
             wanted = nets.wanted_networks(service, ingress_id, self._of_nodes)
@@ -221,4 +222,4 @@ def _hold(batch: Batch, task: Task, why: str) -> None:
 
 def _requested(service: Service) -> object:
     """The parts of a service served by this allocator."""
-    return service.spec.endpoint_spec, service.spec.task_template.networks
+    return service.spec.endpoint_spec, service.spec.task_template.networks, on_ingress(service.spec)

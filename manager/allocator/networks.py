@@ -26,6 +26,7 @@ from api.types.objects import (
     Wire,
 )
 from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
+from api.wire.httplabels import on_ingress
 from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
 from api.wire.pools import address_pools
 from manager.spec import networks6
@@ -204,10 +205,10 @@ def of_nodes(networks: Iterable[SwarmNetwork]) -> dict[str, SwarmNetwork]:
 
 
 def wanted_networks(service: Service, ingress_id: str, apart: Container[str]) -> dict[str, NetworkAttachmentConfig]:
-    """The overlays of a service's tasks, by id; the ingress network first if the mesh publishes its ports. `apart`: the
-    networks that each node makes for itself."""
+    """The overlays of a service's tasks, by id; the ingress network first for published ports and HTTP routes. `apart`:
+    the networks that each node makes for itself."""
     wanted: dict[str, NetworkAttachmentConfig] = {}
-    if service.spec.on_mesh and ingress_id:
+    if on_ingress(service.spec) and ingress_id:
         wanted[ingress_id] = NetworkAttachmentConfig(target=ingress_id)
     for attachment in service.spec.task_template.networks:
         if attachment.target not in NODE_NETWORKS and attachment.target not in apart:

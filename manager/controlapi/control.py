@@ -12,6 +12,7 @@ from typing import Any, Protocol
 import msgspec
 
 from api.errors import NotSupported, ShoalError
+from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.levels import Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
@@ -24,7 +25,7 @@ from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
-from manager.controlapi.featurelevel import check_level
+from manager.controlapi.featurelevel import check_http_proxy_level, check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
@@ -67,7 +68,9 @@ class OverviewWatch(Protocol):
 
     async def judge(self) -> list[Problem]: ...
 
-    def reports(self, services: Sequence[Service]) -> list[ServiceReport]: ...
+    async def reports(self, services: Sequence[Service]) -> list[ServiceReport]: ...
+
+    async def http_report(self) -> HttpReport: ...
 
     def with_reasons(self, tasks: Sequence[Task]) -> list[Task]: ...
 
@@ -228,7 +231,7 @@ class Control:
         """Of one service, or of all by name."""
         view = await self._view()
         services = [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda each: each.spec.name)
-        return self._overview_watch.reports(services)
+        return await self._overview_watch.reports(services)
 
     async def dry_run(self) -> Control:
         """The same API on a copy of the present state. Its changes affect nothing else."""
@@ -313,6 +316,25 @@ class Control:
         task = find_task(view, ref)
         async with self._tunnels.open(view, task) as tunnel:
             yield task.status.container_id, tunnel
+
+    # --- the HTTP proxy -----------------------------------------------------------------------------------------
+
+    async def http_report(self) -> HttpReport:
+        await self._leader.read_barrier()
+        return await self._overview_watch.http_report()
+
+    async def update_http_settings(self, change: HttpSettingsChange) -> None:
+        await self._execute_http(ops.UpdateHttpSettings(change=change))
+
+    async def renew_http_certificate(self, host: str) -> None:
+        await self._execute_http(ops.RenewHttpCertificate(host=host))
+
+    async def internal_ca(self) -> str:
+        return str(await self._execute_http(ops.GetInternalCa()))
+
+    async def _execute_http(self, operation: ops.Operation) -> Any:
+        check_http_proxy_level(self._store.view(), self._node_id)
+        return await self._leader.execute(operation)
 
     # --- the whole swarm ----------------------------------------------------------------------------------------
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.types.levels import PEERS_LEVEL, Need, need
+from api.types.levels import HTTP_PROXY_LEVEL, PEERS_LEVEL, Need, need
 from api.types.objects import Node, Service, SwarmNetwork, Wire
 from manager.controlapi.lookup import hostname
 from manager.labels.validate import needed as needed_by_labels
@@ -21,6 +21,10 @@ def check_level(view: View, needed: Need, node_id: str) -> None:
         if node.manager_status is not None and node.id != node_id and known < needed.level:
             name = hostname(node) or node.id
             raise NotSupported(f"{needed.field}: manager {name} runs a release without it: upgrade all managers first")
+
+
+def check_http_proxy_level(view: View, node_id: str) -> None:
+    check_level(view, Need(HTTP_PROXY_LEVEL, "the HTTP proxy"), node_id)
 
 
 def check_joiner(view: View, level: int) -> None:

@@ -25,6 +25,7 @@ from manager.controlapi.featurelevel import check_joiner, check_level
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
+from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import revisions
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
@@ -84,6 +85,7 @@ class Mutations:
             networks.check_ingress(batch.view, found)
             secrets.check_references(batch.view, found)
             ports.check_free(batch.view.all(Service), found, "")
+            check_routes(batch.view, found, "")
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
             batch.put(revisions.created(batch.view, service, batch.now))
             return service.id
@@ -98,6 +100,7 @@ class Mutations:
                 before = revisions.rolled_back(batch.view, service, batch.now)
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
+                check_routes(batch.view, before.spec, service.id)
                 batch.put(before)
                 return
             spec = _service_spec(counted(operation.spec, service.spec), operation.spec.name or service.spec.name)
@@ -110,6 +113,7 @@ class Mutations:
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)
+            check_routes(batch.view, spec, service.id)
             updated = revisions.updated(batch.view, service, spec, batch.now)
             batch.put(msgspec.structs.replace(updated, registry_auth=operation.auth or service.registry_auth))
 

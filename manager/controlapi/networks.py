@@ -15,6 +15,7 @@ from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from api.wire import nodenetworks
+from api.wire.httplabels import on_ingress
 from api.wire.ipam import make_subnet
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
@@ -97,7 +98,7 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
     everything that they need to the end."""
     if network.spec.ingress:
         for service in view.all(Service):
-            if service.spec.on_mesh:
+            if on_ingress(service.spec):
                 raise InvalidArgument(f"ingress network cannot be removed because service {service.id} depends on it")
         return
     for service in view.all(Service):
@@ -121,7 +122,7 @@ def find_network(view: View, ref: str) -> SwarmNetwork:
 
 def check_ingress(view: View, spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a service with published ports when a user has left the swarm without a mesh."""
-    if spec.on_mesh and view.without_mesh:
+    if on_ingress(spec) and view.without_mesh:
         raise InvalidArgument("service needs ingress network, but no ingress network is present")
 
 

@@ -22,6 +22,7 @@ from api.wire import templates
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
+from manager.httpproxy.checks import secret_users
 from manager.labels.canary import specs_in_use
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
@@ -88,6 +89,8 @@ class DependencyMutations:
                 for service in batch.view.all(Service)
                 if any(dependency.id in used_by(spec) for spec in specs_in_use(service))
             ]
+            if operation.kind == "secret":
+                users += [name for name in secret_users(batch.view, dependency.spec.name) if name not in users]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(

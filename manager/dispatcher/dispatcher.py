@@ -63,7 +63,7 @@ CHECK_S = 0.5
 """How often heartbeats are judged."""
 
 
-NETWORK_TABLES = frozenset({"tasks", "services", "networks", "nodes", "guests"})
+NETWORK_TABLES = frozenset({"tasks", "services", "networks", "nodes", "guests", "http_config", "http_certificates"})
 """The sources of a node's networks."""
 SWARM_TABLES = frozenset({"nodes", "clusters"})
 """The sources of all nodes' knowledge about the swarm."""
@@ -142,6 +142,12 @@ class Dispatcher:
     def sessions(self) -> int:
         """Number of nodes with a session."""
         return len(self._sessions.all())
+
+    def nodes_have(self, index: int) -> bool:
+        """Whether all ready nodes have applied the networks and routes up to `index`."""
+        self._refresh()
+        ready = (node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY)
+        return self._draining.everyone_has(index, ready)
 
     def clocks(self) -> dict[str, float]:
         """By how many seconds each node's clock is ahead of ours; negative if behind."""

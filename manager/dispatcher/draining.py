@@ -90,11 +90,11 @@ class Draining:
             return False
         since = self._since.setdefault(new.id, now_s)
         if now_s < max(since + HOLD_S, self._settled_s):
-            if not self._everyone_has(new.meta.version, nodes):
+            if not self.everyone_has(new.meta.version, nodes):
                 return True
             if now_s < self._heard.setdefault(new.id, now_s) + LINGER_S:
                 return True
-        elif not self._everyone_has(new.meta.version, nodes):
+        elif not self.everyone_has(new.meta.version, nodes):
             log.warning("task is told to stop though some nodes did not say that they know task=%s", new.id)
         self._forget(new.id)
         return False
@@ -103,6 +103,6 @@ class Draining:
         self._since.pop(task_id, None)
         self._heard.pop(task_id, None)
 
-    def _everyone_has(self, index: int, nodes: Iterable[str]) -> bool:
+    def everyone_has(self, index: int, nodes: Iterable[str]) -> bool:
         known = [self._progress.get(node_id) for node_id in {*nodes, *self._progress}]
         return all(each is not None and each.has(index) for each in known)

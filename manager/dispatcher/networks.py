@@ -1,8 +1,8 @@
 """The nodes' knowledge of networks: derived from the store, and kept in step with it service by service. Pure.
 
 `NetworkState` holds an `OverlayService` for each service and network. A node hears of its tasks' networks, and of the
-ingress network once any port is published. Nodes share the values, so the difference between a node's present and its
-requested state is a comparison of identities.
+ingress network once any port is published or it runs the HTTP proxy. Nodes share the values, so the difference between
+a node's present and its requested state is a comparison of identities.
 
 Invariant: after `refresh`, the result of `wanted` depends only on the objects named by `needs`.
 """
@@ -27,10 +27,11 @@ from api.types.objects import (
     Task,
     TaskState,
 )
-from api.wire import publishing, templates
+from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
 from base.hostport import host_of
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
+from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import LOCAL, MESH, PROXY
 from manager.spec import networks6
 from manager.spec.driveroptions import BETWEEN_HOSTS, inner_mtu
@@ -101,6 +102,11 @@ class NetworkState:
     def _touched(self, view: View, change: Change) -> set[str]:
         if change.table in ("services", "guests"):
             return {change.id}
+        if change.table == "http_config":
+            self.version += 1
+            return {entry.id for entry in self._services.values() if entry.http is not None}
+        if change.table == "http_certificates":
+            return {entry.id for entry in self._services.values() if entry.http and change.id in entry.http.hosts}
         if change.table == "tasks":
             old, new = change.old, change.new
             if not any(task is not None and task.networks for task in (old, new)):
@@ -177,11 +183,17 @@ class NetworkState:
         for network in view.all(SwarmNetwork):
             services = self._by_network.get(network.id, {})
             published = network.spec.ingress and any(map(_is_published, services.values()))
-            if network.id not in needs.networks and not published:
+            routed = network.spec.ingress and any(service.http is not None for service in services.values())
+            listeners = listeners_of(view, node) if routed else None
+            if network.id not in needs.networks and not published and listeners is None:
                 continue
             cluster = view.cluster()
             port = cluster.wire.port if cluster is not None else 0
             overlay_state = overlay(network, node, view.all(Node), port, self._path_mtu)
+            if listeners is not None:
+                overlay_state = msgspec.structs.replace(overlay_state, http_listeners=listeners)
+            elif routed:
+                services = {key: msgspec.structs.replace(each, http=None) for key, each in services.items()}
             if network.spec.ingress and self._named:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
@@ -272,6 +284,9 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             for port in ports
             if port.published in addresses
         ]
+        route = route_of(view, service, tasks) if service is not None and network.spec.ingress else None
+        for_proxy = network.spec.ingress and (route is not None or any(httplabels.of(task.labels) for task in tasks))
+        isolated = for_proxy and not ports
         ports = [port for port in ports if port.published not in addresses]
         proxied = [port for port in ports if mesh == PROXY and port.protocol == "tcp"]
         entry = OverlayService(
@@ -286,6 +301,8 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             proxied=proxied,
             placed=placed,
             local_only=mesh == LOCAL,
+            http=route,
+            isolated=isolated,
         )
         entries[entry.key] = entry
     return entries

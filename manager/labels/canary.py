@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import CanaryStatus, Service, Task, TaskState
 from api.types.swarm import ServiceSpec, UpdateConfig
-from api.wire import runoptions
+from api.wire import httplabels, runoptions
 from base.text import whole
 from manager.cron import schedule as cron
 from manager.labels.definitions import VOLUMES
@@ -59,12 +59,17 @@ def specs_in_use(service: Service) -> list[ServiceSpec]:
 
 
 def as_promoted(service: Service) -> Service:
-    """The service as its tasks outside the canary see it: with the promoted template and `shoal.run.*` options."""
+    """The service as its tasks outside the canary see it: with the promoted template, `shoal.run.*` options and
+    HTTP port."""
     status = service.canary
     if status is None or status.promoted_spec is None:
         return service
     labels = {name: value for name, value in service.spec.labels.items() if not name.startswith(runoptions.PREFIX)}
     labels |= {name: value for name, value in status.promoted_spec.labels.items() if name.startswith(runoptions.PREFIX)}
+    promoted_route = httplabels.of(status.promoted_spec.labels)
+    if promoted_route is not None and httplabels.HOST in labels:
+        labels[httplabels.PORT] = str(promoted_route.backend.port)
+        labels[httplabels.PROTOCOL] = "h2c" if promoted_route.backend.h2c else "http"
     spec = replace(service.spec, task_template=status.promoted_spec.task_template, labels=labels)
     return replace(service, spec=spec, spec_version=status.promoted_version)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.objects import Service, Task
+from api.wire import httplabels
 from manager.labels import canary, homes
 
 
@@ -14,6 +15,8 @@ def following(task: Task, service: Service) -> Task:
     It gets the current template too, once the orchestrator has started the update: its turn in a rolling update may be
     far off. A task whose networks or ports would change has to be replaced, which is the orchestrator's work.
     """
+    if httplabels.replaces_task(task.labels, service.spec):
+        return task
     if canary.promoted_spec(service) is not None:
         if not canary.has_template(task, service):
             service = canary.as_promoted(service)

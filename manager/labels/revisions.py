@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument
 from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import ServiceSpec
+from api.wire import httplabels
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
@@ -107,6 +108,7 @@ def effect(view: View, before: Service, after: Service) -> str:
         return "its canary would be promoted"
     if was is not None and specs_equal(was.task_template, after.spec.task_template):
         return "its canary would go back to the promoted spec"
+    same_tasks &= not httplabels.replaces_task(before.spec.labels, after.spec)
     return "" if same_tasks and before.spec.host_ports == after.spec.host_ports else "its tasks would be replaced"
 
 

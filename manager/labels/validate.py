@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from api.types.levels import Need
 from api.types.swarm import ServiceSpec
-from api.wire import publishing, runoptions
+from api.wire import httplabels, publishing, runoptions
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, stopdelay
@@ -38,6 +38,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(autoscaling.SCALE, autoscaling.check_scale, level=2),
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
     ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
+    ServiceLabel(httplabels.PREFIX, httplabels.check, level=3),
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
 )
 

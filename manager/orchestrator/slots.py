@@ -16,6 +16,7 @@ import msgspec
 
 from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
+from api.wire import httplabels
 from base.clock import NS
 from manager.labels import homes
 from manager.labels.definitions import STAY, VOLUMES
@@ -97,6 +98,8 @@ def is_dirty(task: Task, service: Service) -> bool:
         return False
     if task.desired_state > TaskState.RUNNING:
         return not (service.spec.endpoint_spec or EndpointSpec()).granted_by(task.endpoint.ports)
+    if httplabels.replaces_task(task.labels, service.spec):
+        return True
     return set(task.host_ports) != set(service.spec.host_ports) or _misses_a_network(task, service)
 
 

@@ -16,9 +16,11 @@ from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
+from api.wire import httplabels
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
 from manager.cron import schedule as cron
+from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import WAITING
@@ -71,6 +73,7 @@ class Observations(msgspec.Struct, frozen=True):
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; the worst first."""
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
+    found += proxy_problems(view, observations.usages)
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
 
@@ -229,6 +232,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     def problem(about: str, what: str, why: str, hint: str) -> Problem:
         return Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
+    yield from service_problems(view, service, now)
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)
@@ -328,6 +332,8 @@ def is_sound(view: View, service: Service) -> bool:
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
         return False
     if cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
+        return False
+    if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False
     return not paused and not waiting(tasks) and not any(_runs_again(task) for task in tasks)
 

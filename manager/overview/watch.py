@@ -13,11 +13,15 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from typing import TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from api.errors import Unavailable
+from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
 from api.types.overview import OverviewMessage, Problem
 from api.types.servicestatus import ServiceReport
+from api.wire import httplabels
+from manager.httpproxy.report import route_report, swarm_report
 from manager.operations import Usages
 from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Observations, Split, is_sound, judge, of_service, with_reason
@@ -158,10 +162,16 @@ class OverviewWatch:
         """As `problems`, with the usage of hosts from the leader."""
         return self.problems(await self._node_health.usages())
 
-    def reports(self, services: Iterable[Service]) -> list[ServiceReport]:
+    async def reports(self, services: Sequence[Service]) -> list[ServiceReport]:
         """See `manager.overview.status.report`."""
+        routed = any(httplabels.HOST in service.spec.labels for service in services)
+        usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
-        return [report(view, service, now) for service in services]
+        return [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
+
+    async def http_report(self) -> HttpReport:
+        usages = await self._node_health.usages()
+        return swarm_report(self._store.view(), usages, self._store.clock.now_ns())
 
     def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
         """See `manager.overview.problems.with_reason`."""

@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
-from api.types.levels import IPV6_LEVEL, JOBS_LEVEL, LISTEN_ADDRESSES_LEVEL, NODE_NETWORKS_LEVEL, need
+from api.types.levels import HTTP_PROXY_LEVEL, IPV6_LEVEL, JOBS_LEVEL, LISTEN_ADDRESSES_LEVEL, NODE_NETWORKS_LEVEL, need
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.wire import publishing, runoptions
+from api.wire import httplabels, publishing, runoptions
 from api.wire.architectures import architecture_of
 from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
@@ -101,6 +101,8 @@ def _release(task: Task) -> Callable[[NodeInfo], bool]:
         needed = max(needed, IPV6_LEVEL)
     if task.host_ports and publishing.wanted(task.labels):
         needed = max(needed, LISTEN_ADDRESSES_LEVEL)
+    if httplabels.of(task.labels) is not None:
+        needed = max(needed, HTTP_PROXY_LEVEL)
 
     def check(info: NodeInfo) -> bool:
         return needed <= (info.node.description.level if info.node.description is not None else 0)

@@ -7,10 +7,13 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
 
-StoreObject: TypeAlias = Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Attachment
+StoreObject: TypeAlias = (
+    Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Attachment | HttpConfig | HttpCertificate
+)
 
 
 class Table(msgspec.Struct, frozen=True):
@@ -57,9 +60,23 @@ NETWORKS: Final = Table(
 SECRETS: Final = Table("secrets", Secret, {"name": _lower_name}, _lower_name, level=1)
 CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name, level=1)
 ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id}, level=1)
+HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
+HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
 
 TABLES: Final = {
-    table.name: table for table in (CLUSTERS, NODES, SERVICES, TASKS, NETWORKS, SECRETS, CONFIGS, ATTACHMENTS)
+    table.name: table
+    for table in (
+        CLUSTERS,
+        NODES,
+        SERVICES,
+        TASKS,
+        NETWORKS,
+        SECRETS,
+        CONFIGS,
+        ATTACHMENTS,
+        HTTP_CONFIG,
+        HTTP_CERTIFICATES,
+    )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}
 

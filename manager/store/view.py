@@ -5,12 +5,13 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 
-T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment)
+T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment, HttpConfig, HttpCertificate)
 
 
 class View:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from pathlib import Path
 
-from api.types.usage import NodeUsage
+from api.types.usage import NodeUsage, ProxyUsage
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
 BETWEEN_TICKS = 50
@@ -20,9 +21,10 @@ COUNTED = 8
 class HostStats:
     """Each call returns the usage since the call before."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, http_proxy: Callable[[], ProxyUsage | None] = lambda: None) -> None:
         """`directory`: on the measured disk."""
         self._directory = directory
+        self._http_proxy = http_proxy
         self._ticks = ticks(STAT.read_text())
         self._last: NodeUsage | None = None
 
@@ -33,7 +35,13 @@ class HostStats:
             return self._last
         used, size = disk(self._directory)
         memory = memory_used(MEMINFO.read_text())
-        self._last = NodeUsage(cpu=busy(self._ticks, now), memory_bytes=memory, disk_bytes=used, disk_size=size)
+        self._last = NodeUsage(
+            cpu=busy(self._ticks, now),
+            memory_bytes=memory,
+            disk_bytes=used,
+            disk_size=size,
+            http_proxy=self._http_proxy(),
+        )
         self._ticks = now
         return self._last
 

@@ -36,7 +36,7 @@ from api.types.endpoint import EndpointSettings
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
-from api.types.usage import CounterSample
+from api.types.usage import CounterSample, ProxyUsage
 from api.wire import publishing
 from base import cpus
 from base.clock import NS
@@ -101,6 +101,8 @@ class NetworkApi(Protocol):
 
     async def apply(self, change: OverlayChange) -> bool: ...
 
+    def http_proxy_usage(self) -> ProxyUsage | None: ...
+
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
     async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None:
@@ -164,6 +166,9 @@ class EngineAdapter:
 
     async def apply_networks(self, change: OverlayChange) -> bool:
         return await self._networks.apply(change)
+
+    def http_proxy_usage(self) -> ProxyUsage | None:
+        return self._networks.http_proxy_usage()
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""

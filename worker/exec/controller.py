@@ -18,7 +18,7 @@ from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.usage import CounterSample
+from api.types.usage import CounterSample, ProxyUsage
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore, used
@@ -40,6 +40,10 @@ class TaskEngine(Protocol):
     async def apply_networks(self, change: OverlayChange) -> bool:
         """Carry out the managers' change of networks. Returns whether all of it is in force; the engine keeps
         trying."""
+        ...
+
+    def http_proxy_usage(self) -> ProxyUsage | None:
+        """None on a node that should run no HTTP proxy."""
         ...
 
     async def observe(self, task: Task) -> Observation:

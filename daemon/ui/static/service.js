@@ -7,12 +7,16 @@ import { logs } from "./logs.js";
 import { mark } from "./marks.js";
 import { KINDS, updateOf } from "./model.js";
 
+const HTTP_POLL_MS = 5000;
+
 export function service({ model, readOnly }, id) {
   const [head, tasks, about, changes, spec] = [el("div"), el("div"), el("div"), el("div"), el("pre.spec", { tabindex: 0 })];
   const replicas = el("input", { type: "number", min: 0, max: 100000, required: true });
   const picture = el("input", { type: "text", required: true, spellcheck: "false", autocomplete: "off" });
   const back = el("button", { type: "button", disabled: true, click: () => doing(back, rollBack) }, "Roll back");
+  const http = el("div");
   let known = null;
+  let httpTimer = 0;
   let asked = 0;
 
   async function load() {
@@ -45,6 +49,16 @@ export function service({ model, readOnly }, id) {
       { empty: "It was never updated, or nothing is different." }));
     spec.textContent = JSON.stringify(found.Spec, null, 2);
     if (first) element.append(section("Log", output.element));
+    await loadHttp();
+  }
+
+  /** Counters and certificates change without an event of the service, so they are polled. */
+  async function loadHttp() {
+    const routed = "shoal.http.host" in (known.Spec.Labels ?? {});
+    const route = routed && (await get("swarm/status", { service: id }))[0].Http;
+    fill(http, route && httpSection(route));
+    clearTimeout(httpTimer);
+    if (routed) httpTimer = setTimeout(() => element.isConnected && spot(http, loadHttp), HTTP_POLL_MS);
   }
 
   async function networks(found) {
@@ -77,7 +91,7 @@ export function service({ model, readOnly }, id) {
   const element = el("div.detail", null, head,
     !readOnly && el("div.actions", null, scaling, updating, anew, back,
       removing("the service", `services/${id}`, async () => { location.hash = "#/"; }, { words: "Its tasks end. Volumes stay." })),
-    section("Tasks", tasks), section("About", about), section("Last update", changes),
+    section("Tasks", tasks), http, section("About", about), section("Last update", changes),
     el("details", null, el("summary", null, "Specification"), spec));
 
   return {
@@ -108,6 +122,18 @@ export function service({ model, readOnly }, id) {
         (update.paused || row.UpdateMessage.startsWith("canary")) && el("span.why", null, row.UpdateMessage)));
     fill(tasks, taskTable(model, model.tasksOf(model.ofService, id)));
   }
+}
+
+/** The routes of a service, its requests and its certificates. */
+function httpSection(route) {
+  const date = (text) => (text ? new Date(text).toLocaleString("en-GB") : "–");
+  return section("HTTP", facts([
+    ["Routes", `${route.Urls.join(", ")} → port ${route.Port}`],
+    ["TLS", route.TLS],
+    ["Requests", `${route.Requests}, of which ${route.Errors} with status 5xx`],
+  ]), route.Certificates.length > 0 && table("Certificates", ["Host", "State", "Expires", "Next order", "Error"],
+    route.Certificates.map((each) =>
+      [each.Host, each.State, date(each.NotAfter), date(each.RetryAt || each.RenewsAt), each.Error])));
 }
 
 /** The last change of the number of tasks by their use. */

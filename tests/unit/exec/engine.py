@@ -83,6 +83,9 @@ class FakeEngine:
         self.boxes[task_id].health = health
         self.boxes[task_id].changed.set()
 
+    def http_proxy_usage(self) -> None:
+        return None
+
     async def apply_networks(self, change: OverlayChange) -> bool:
         self.networks.append(change)
         return True

@@ -27,6 +27,7 @@ from worker.engine.networks.deps import Deps
 from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.httpproxy.supervisor import HttpProxy
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
 from worker.engine.networks.overlay.attachments import Attachments, Managers
@@ -99,6 +100,8 @@ class NetworkController:
             deps, namespaces, self._administration, self._attachments, self._leaving, joiner, self._mesh_follows
         )
         self._live = LiveEndpoints(deps, joiner, self._mesh_follows)
+        http_proxy = HttpProxy(exec_root / "http")
+        self.http_proxy_usage = http_proxy.usage
         self._mesh = Ingress(
             self._kernel.table,
             self._overlays.state,
@@ -108,6 +111,7 @@ class NetworkController:
             self.detach,
             data_root / "gate",
             exec_root / "relay",
+            http_proxy,
         )
         self._data_plane = DataPlane(self._overlays, self._mesh, self._kernel.rules)
         self.leave_load_balancers = self._data_plane.leave_load_balancers

@@ -8,6 +8,8 @@ Connections for a local-only service never go to the ingress sandbox.
 Ports with a PROXY protocol header, and all IPv6 connections, are served by the proxy (`relay/`). The kernel has no
 rules for them, so connections reach the socket that reserves the port, and the proxy accepts them there.
 
+The HTTP proxy (`httpproxy/`) runs in the ingress sandbox too, and follows the same state.
+
 Invariant: the written rules depend only on the overlay state and the sandboxes. `refresh` may be called at any time.
 """
 
@@ -29,6 +31,7 @@ from base.offload import Pool
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import model
 from worker.engine.networks.firewall.rules import ANY, ANY6
+from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_udp, forget_unanswered
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.kernel.nft import Context, Nft, apply_here
@@ -162,6 +165,7 @@ class Ingress:
         detach: Callable[[str], Awaitable[None]],
         directory: Path,
         relays: Path,
+        http_proxy: HttpProxy,
     ) -> None:
         """
         Args:
@@ -177,6 +181,7 @@ class Ingress:
         self._attach = attach
         self._detach = detach
         self._directory = directory
+        self._http_proxy = http_proxy
         self._nft = Nft()
         self._overlap = OverlapRules(f"{table}_overlap", self._nft, lambda: sandboxes().values())
         self._pool = Pool("mesh", 1)
@@ -197,6 +202,7 @@ class Ingress:
 
     async def close(self) -> None:
         """Rules, ingress sandbox and proxy stay."""
+        await self._http_proxy.close()
         await self._proxy_client.close()
         await self._nft.close()
         await asyncio.to_thread(self._pool.close)
@@ -220,11 +226,17 @@ class Ingress:
         await self._overlap.write()
         ingress = self._state.ingress()
         services = [each for each in self._state.on(ingress.id) if each.entrances] if ingress else []
-        if ingress is None or not services:
+        routed = [each for each in self._state.on(ingress.id) if each.http] if ingress else []
+        listeners = ingress.http_listeners if ingress and routed else None
+        if listeners is None:
+            await self._http_proxy.apply(None)
+        if ingress is None or not (services or listeners):
             await self._take_away()
             return failure
         ingress_sandbox = await self._set_up(ingress, services)
         if ingress_sandbox is not None:
+            if listeners is not None:
+                await self._http_proxy.apply(Assignment(listeners, routed, Path(ingress_sandbox.netns)))
             await self._lead_on(Path(ingress_sandbox.netns), services)
         failure = await self._tried(self._look_at_addresses()) or failure
         listen_addresses = partial(addresses, ingress=ingress, host=self._addresses)

@@ -36,7 +36,7 @@ from worker.engine.networks.endpoints import not_attachable
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_unanswered
 from worker.engine.networks.kernel.nft import Context, apply_here, remove_here
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.overlay import loadbalancer, vxlan
+from worker.engine.networks.overlay import isolation, loadbalancer, vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.routing import Reachability
@@ -109,6 +109,8 @@ class Overlays:
         """Content of the forwarding tables, by network. Only networks with a namespace."""
         self._clients: dict[str, dict[str, tuple[str, ...]]] = {}
         """Content of the balancing tables, by sandbox."""
+        self._isolation: dict[str, str] = {}
+        """The isolation rules, by network."""
 
     @property
     def lag(self) -> int:
@@ -212,7 +214,9 @@ class Overlays:
             self._catalog.drop(network_id)
         for key, service in effect.assigned.items():
             changes.append(
-                Put(model.OVERLAY_SERVICES, key, service) if service else Delete(model.OVERLAY_SERVICES, key)
+                Put(model.OVERLAY_SERVICES, key, service.without_keys)
+                if service
+                else Delete(model.OVERLAY_SERVICES, key)
             )
         await self._records.write(*changes, happened=True)
 
@@ -234,6 +238,16 @@ class Overlays:
         if missing or surplus:
             await self._run(vxlan.change, self.path(network_id), missing, surplus)
             self._peers[network_id] = wanted
+        await self._write_isolation(network_id)
+
+    async def _write_isolation(self, network_id: str, *, force: bool = False) -> None:
+        network = self.state.networks.get(network_id)
+        if network is None or not network.ingress:
+            return
+        wanted = isolation.rules(network, self.state.on(network_id))
+        if wanted != self._isolation.get(network_id, "") or (force and wanted):
+            await self._run(isolation.write, self.path(network_id), wanted)
+            self._isolation[network_id] = wanted
 
     def _clients_of(self, network_ids: Collection[str]) -> list[SandboxRecord]:
         return [
@@ -334,6 +348,8 @@ class Overlays:
                 # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
                 # managers' next change.
                 self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
+        async with self._lock:
+            await self._write_isolation(network_id, force=made)
 
     async def settle(self, sandbox: SandboxRecord) -> None:
         """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
@@ -374,6 +390,7 @@ class Overlays:
                 return False
             async with self._lock:
                 self._peers.pop(network_id, None)
+                self._isolation.pop(network_id, None)
             self.generations.pop(network_id, None)
             self.changed.set()
             if not self.generations:
@@ -440,6 +457,7 @@ class Overlays:
                 wanted = self.state.peers(network.id)
                 found = await self._run(vxlan.differences, path, wanted)
                 self._peers[network.id] = wanted
+                await self._write_isolation(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
                 if not found:
                     return "wrong MTU" if wrong_mtu else ""

@@ -1,0 +1,192 @@
+"""The HTTP proxy (docs/https.md): what the managers store, what they send to nodes, and what the API returns."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.base import Api, Record
+from api.types.objects import Meta
+
+CONFIG_ID: Final = "http"
+"""The id of the only `HttpConfig`."""
+
+# --- sent to nodes ----------------------------------------------------------------------------------------------------
+
+
+class HttpListeners(Record, frozen=True, kw_only=True):
+    """How a node's proxy accepts connections."""
+
+    http_port: int = 80
+    https_port: int = 443
+    trusted_proxies: list[str] = []
+    """Subnets of clients whose X-Forwarded-* headers are kept."""
+
+
+class HttpBackend(Record, frozen=True, kw_only=True):
+    """How the proxy connects to a task."""
+
+    port: int
+    h2c: bool = False
+
+
+class HostCertificate(Record, frozen=True, kw_only=True):
+    host: str
+    id: str
+    """A digest of the host name and of `pem`."""
+    pem: bytes = b""
+    """The chain and the private key. Nodes leave it out of their stored records."""
+
+    def __repr__(self) -> str:
+        return f"HostCertificate(host={self.host!r}, id={self.id!r})"
+
+
+class HttpRoute(Record, frozen=True, kw_only=True):
+    """The requests that go to a service."""
+
+    hosts: list[str]
+    paths: list[str]
+    """Prefixes, each with a slash at both ends."""
+    backend: HttpBackend
+    outdated_backends: dict[str, HttpBackend] = {}
+    """By task id, for the tasks that were created with another port or protocol."""
+    tls: bool = True
+    sticky: bool = False
+    certificates: list[HostCertificate] = []
+    acme_thumbprint: str = ""
+    """Of the ACME account's public key. With it a node can answer every HTTP-01 challenge for `hosts`."""
+
+
+# --- stored by managers -----------------------------------------------------------------------------------------------
+
+
+class AcmeSettings(Record, frozen=True, kw_only=True):
+    directory: str = ""
+    """Empty until the operator chooses a CA."""
+    terms_accepted: bool = False
+    email: str = ""
+    ca_pem: bytes = b""
+    """The roots for the connection to the directory; empty: the host's."""
+
+
+class HttpConfig(Record, frozen=True, kw_only=True):
+    """The operator's settings, and the keys that the leader creates on first use."""
+
+    id: str
+    meta: Meta = Meta()
+    listeners: HttpListeners = HttpListeners()
+    constraints: list[str] = []
+    """The nodes that run the proxy; empty: all."""
+    acme: AcmeSettings = AcmeSettings()
+    acme_key_pem: bytes = b""
+    acme_thumbprint: str = ""
+    ca_certificate_pem: bytes = b""
+    """Of the internal CA. It is not the CA of the nodes' certificates."""
+    ca_key_pem: bytes = b""
+
+    def __repr__(self) -> str:
+        return f"HttpConfig(listeners={self.listeners!r})"
+
+
+class AcmeOrder(Record, frozen=True, kw_only=True):
+    """The attempts to get a certificate from one directory. A new leader continues from here."""
+
+    directory: str
+    key_pem: bytes = b""
+    """The key of the new certificate, stored before the order is placed."""
+    url: str = ""
+    """Of the open order, stored before its challenges are answered."""
+    failures: int = 0
+    error: str = ""
+    retry_at: int = 0
+    retry_after: int = 0
+    """The CA has asked for no request before this time."""
+
+    def __repr__(self) -> str:
+        return f"AcmeOrder(url={self.url!r}, failures={self.failures})"
+
+
+class HttpCertificate(Record, frozen=True, kw_only=True):
+    """The certificate of a host name."""
+
+    id: str
+    """The host name."""
+    meta: Meta = Meta()
+    source: str = ""
+    """Of `pem`: `internal`, `secret:ID`, or the URL of an ACME directory."""
+    pem: bytes = b""
+    """The chain and the private key; empty before the first certificate."""
+    not_before: int = 0
+    not_after: int = 0
+    renewal_requested: bool = False
+    order: AcmeOrder | None = None
+
+    def __repr__(self) -> str:
+        return f"HttpCertificate(id={self.id!r}, source={self.source!r})"
+
+
+# --- the API ----------------------------------------------------------------------------------------------------------
+
+
+class HttpSettingsChange(Api, kw_only=True):
+    """The body of `POST /swarm/http/settings`. An absent key keeps its value."""
+
+    http_port: int | None = None
+    https_port: int | None = None
+    constraints: list[str] | None = None
+    trusted_proxies: list[str] | None = None
+    acme_directory: str | None = None
+    acme_accept_terms: bool | None = None
+    acme_email: str | None = None
+    acme_ca_certificate: str | None = None
+
+
+class CertificateReport(Api, kw_only=True):
+    host: str
+    state: str
+    """`valid`, `expired` or `missing`."""
+    not_after: str
+    renews_at: str
+    error: str
+    """Why there is no certificate, or no new one."""
+    retry_at: str
+
+
+class RouteReport(Api, kw_only=True):
+    """The HTTP section of a service's status."""
+
+    service: str
+    urls: list[str]
+    port: int
+    tls: str
+    certificates: list[CertificateReport]
+    requests: int
+    """The sum over all proxies since their start; likewise the next."""
+    errors: int
+    """Responses with a status of 500 or above."""
+
+
+class ProxyReport(Api, kw_only=True):
+    node: str
+    state: str
+    """`running`, `failed` or `unknown`."""
+    error: str
+
+
+class HttpReport(Api, kw_only=True):
+    """The response of `GET /swarm/http`."""
+
+    http_port: int
+    https_port: int
+    constraints: list[str]
+    trusted_proxies: list[str]
+    acme_directory: str
+    acme_terms_accepted: bool
+    acme_email: str
+    routes: list[RouteReport]
+    proxies: list[ProxyReport]
+
+
+class InternalCa(Api, kw_only=True):
+    """The response of `POST /swarm/http/ca`."""
+
+    certificate: str

@@ -1,0 +1,1 @@
+"""The managers' side of the HTTP proxy: routes, settings and certificates (docs/design/http-proxy.md)."""

@@ -1,0 +1,100 @@
+"""Whether the swarm can serve a service's routes, and whether the proxy's ports are free. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.errors import Conflict, InvalidArgument
+from api.types.httpproxy import HttpConfig
+from api.types.objects import Service
+from api.types.swarm import PortConfig, ServiceSpec
+from api.wire import httplabels
+from api.wire.httplabels import HOST, PATH, TLS, HttpLabels
+from manager.httpproxy import x509
+from manager.httpproxy.routes import config_of, routed_services
+from manager.store.view import View
+
+_OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-port and --https-port"
+
+
+def check_service(view: View, spec: ServiceSpec, service_id: str) -> None:
+    """For a new spec; `service_id` is empty for a new service. Raises Conflict, InvalidArgument."""
+    labels, config = httplabels.of(spec.labels), config_of(view)
+    taken = next(_proxy_ports(config, spec), None)
+    if labels is None and taken is None:
+        return
+    others = [(service, theirs) for service, theirs in routed_services(view) if service.id != service_id]
+    if taken is not None and (labels is not None or others):
+        user = spec.name if labels is not None else others[0][0].spec.name
+        raise InvalidArgument(
+            f"port '{taken.published_port}' is already in use by the HTTP proxy, for service '{user}'. "
+            f"Publish another port, or {_OTHER_PORTS}"
+        )
+    if labels is None:
+        return
+    check_ports(view, config, except_service=service_id)
+    for service, theirs in others:
+        _check_overlap(labels, theirs, service)
+    if labels.secret:
+        _check_secret(view, labels)
+
+
+def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> None:
+    """Raises InvalidArgument if a service publishes a port of the proxy."""
+    for service in view.all(Service):
+        taken = next(_proxy_ports(config, service.spec, service), None)
+        if taken is not None and service.id != except_service:
+            raise InvalidArgument(
+                f"the HTTP proxy needs port {taken.published_port}, which service '{service.spec.name}' publishes. "
+                f"Remove that port, or {_OTHER_PORTS}"
+            )
+
+
+def secret_users(view: View, name: str) -> list[str]:
+    """The names of the services whose certificate is in this secret."""
+    return [service.spec.name for service, labels in routed_services(view) if labels.secret.lower() == name.lower()]
+
+
+def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None = None) -> Iterator[PortConfig]:
+    """With constraints, a port of mode host may be on a node without the proxy. A node reports a conflict itself."""
+    ports = [*(spec.endpoint_spec.ports if spec.endpoint_spec is not None else ())]
+    ports += service.endpoint.ports if service is not None and service.endpoint is not None else ()
+    ours = (config.listeners.http_port, config.listeners.https_port)
+    for port in ports:
+        if port.protocol == "tcp" and port.published_port in ours and not (port.on_host and config.constraints):
+            yield port
+
+
+def _check_overlap(labels: HttpLabels, theirs: HttpLabels, other: Service) -> None:
+    host = next((host for host in labels.hosts if host in theirs.hosts), None)
+    if host is None:
+        return
+    if path := next((path for path in labels.paths if path in theirs.paths), None):
+        raise Conflict(
+            f"route {host}{path.rstrip('/')} is already in use by service '{other.spec.name}'. "
+            f"Choose another {HOST} or {PATH}"
+        )
+    if labels.tls != theirs.tls and httplabels.OFF not in (labels.tls, theirs.tls):
+        raise Conflict(
+            f"host {host} has one certificate, and service '{other.spec.name}' has {TLS}={theirs.tls} for it. "
+            f"Use the same value, or set {TLS}={httplabels.OFF} on that service until both are changed"
+        )
+
+
+def _check_secret(view: View, labels: HttpLabels) -> None:
+    secret = view.dependency_named("secret", labels.secret)
+    if secret is None:
+        raise InvalidArgument(
+            f"label {TLS}: secret {labels.secret!r} not found. Create it with: "
+            "cat chain.pem key.pem | docker secret create NAME -"
+        )
+    try:
+        bundle = x509.read_bundle(secret.spec.data)
+    except ValueError as error:
+        raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {error}") from None
+    for host in labels.hosts:
+        if not bundle.covers(host):
+            names = ", ".join(bundle.names) or "no DNS name"
+            raise InvalidArgument(
+                f"label {TLS}: the certificate in secret {secret.spec.name} is not valid for {host}, only for {names}"
+            )

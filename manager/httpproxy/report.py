@@ -1,0 +1,161 @@
+"""The state of routes, certificates and proxies, for the commands, the doctor and the web UI. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from api.types.httpproxy import (
+    CertificateReport,
+    HttpCertificate,
+    HttpConfig,
+    HttpReport,
+    ProxyReport,
+    RouteReport,
+)
+from api.types.objects import Node, NodeState, Service
+from api.types.overview import Problem
+from api.types.usage import NodeUsage
+from api.wire import httplabels
+from api.wire.httplabels import ACME, INTERNAL, OFF, SECRET, TLS, HttpLabels
+from base.clock import NS, rfc3339nano
+from manager.httpproxy import renewal
+from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services
+from manager.store.view import View
+
+EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
+"""For certificates in secrets, which the operator has to renew."""
+_SET_DIRECTORY: Final = "shoald http set --acme-directory URL --accept-terms"
+
+
+def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpReport:
+    config = config_of(view)
+    services = sorted((service for service, _ in routed_services(view)), key=lambda each: each.spec.name)
+    proxies = [_proxy(node, usages.get(node.id)) for node in _proxy_nodes(view)]
+    return HttpReport(
+        http_port=config.listeners.http_port,
+        https_port=config.listeners.https_port,
+        constraints=config.constraints,
+        trusted_proxies=config.listeners.trusted_proxies,
+        acme_directory=config.acme.directory,
+        acme_terms_accepted=config.acme.terms_accepted,
+        acme_email=config.acme.email,
+        routes=[route for service in services if (route := route_report(view, service, usages, now)) is not None],
+        proxies=sorted(proxies, key=lambda each: each.node),
+    )
+
+
+def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], now: int) -> RouteReport | None:
+    labels = httplabels.of(service.spec.labels)
+    if labels is None:
+        return None
+    config = config_of(view)
+    proxies = [usage.http_proxy for usage in usages.values() if usage.http_proxy is not None]
+    counts = [proxy.services[service.id] for proxy in proxies if service.id in proxy.services]
+    return RouteReport(
+        service=service.spec.name,
+        urls=urls(config, labels),
+        port=labels.backend.port,
+        tls=labels.tls,
+        certificates=[_certificate(view, config, host, labels.tls, now) for host in labels.hosts if labels.tls != OFF],
+        requests=sum(each.requests for each in counts),
+        errors=sum(each.errors for each in counts),
+    )
+
+
+def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
+    listeners = config.listeners
+    scheme, port, usual = (
+        ("http", listeners.http_port, 80) if labels.tls == OFF else ("https", listeners.https_port, 443)
+    )
+    suffix = "" if port == usual else f":{port}"
+    return [f"{scheme}://{host}{suffix}{path.rstrip('/')}" for host in labels.hosts for path in labels.paths]
+
+
+def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) -> CertificateReport:
+    certificate = view.get(HttpCertificate, host) or HttpCertificate(id=host)
+    source = renewal.source_of(view, config, tls)
+    order = certificate.order if certificate.order and certificate.order.directory == source else None
+    error = order.error if order is not None else ""
+    if not source and tls == ACME:
+        error = "the CA's terms of service are not accepted" if config.acme.directory else "no ACME directory is set"
+    elif tls.startswith(SECRET) and not source:
+        error = f"secret {tls.removeprefix(SECRET)} does not exist"
+    renews = bool(certificate.pem and source) and not source.startswith(SECRET)
+    return CertificateReport(
+        host=host,
+        state="missing" if not certificate.pem else "valid" if now < certificate.not_after else "expired",
+        not_after=_time(certificate.not_after),
+        renews_at=_time(renewal.renews_at(certificate) if renews else 0),
+        error=error,
+        retry_at=_time(max(order.retry_at, order.retry_after) if order is not None else 0),
+    )
+
+
+def _time(ns: int) -> str:
+    return rfc3339nano(ns) if ns else ""
+
+
+def _proxy_nodes(view: View) -> list[Node]:
+    config = config_of(view)
+    return [node for node in view.all(Node) if is_selected(config, node)] if any(routed_services(view)) else []
+
+
+def _proxy(node: Node, usage: NodeUsage | None) -> ProxyReport:
+    name = (node.description.hostname if node.description is not None else "") or node.id
+    if node.description is not None and not is_supported(node):
+        return ProxyReport(node=name, state="failed", error="its release has no HTTP proxy. Upgrade shoald there")
+    if usage is None or usage.http_proxy is None or node.status.state is not NodeState.READY:
+        return ProxyReport(node=name, state="unknown", error="")
+    return ProxyReport(node=name, state="failed" if usage.http_proxy.error else "running", error=usage.http_proxy.error)
+
+
+# --- problems ---------------------------------------------------------------------------------------------------------
+
+
+def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
+    nodes = _proxy_nodes(view)
+    if not nodes and any(routed_services(view)):
+        yield Problem(
+            about="http",
+            what="No node runs the HTTP proxy",
+            why=f"no node meets its constraints: {', '.join(config_of(view).constraints)}",
+            hint="change a node's labels, or the constraints with shoald http set --constraint",
+        )
+    for node in nodes:
+        proxy = _proxy(node, usages.get(node.id))
+        if proxy.error:
+            what = f"The HTTP proxy on {proxy.node} has failed"
+            yield Problem(about="http", kind="node", id=node.id, name=proxy.node, what=what, why=proxy.error)
+
+
+def service_problems(view: View, service: Service, now: int) -> Iterator[Problem]:
+    """A site without a valid certificate is `http`. One whose certificate still works is `certificates`."""
+    labels = httplabels.of(service.spec.labels)
+    if labels is None or labels.tls == OFF:
+        return
+    config, name = config_of(view), service.spec.name
+    for host in labels.hosts:
+        report = _certificate(view, config, host, labels.tls, now)
+        stored = view.get(HttpCertificate, host)
+        expires_soon = labels.secret and stored is not None and stored.not_after - now < EXPIRY_WARNING_NS
+        if not (report.error or report.state == "expired" or expires_soon):
+            continue
+        what = {
+            "missing": f"{name} has no certificate for {host}",
+            "expired": f"The certificate of {host} has expired",
+            "valid": f"The certificate of {host} expires on {report.not_after[:10]}, and was not renewed",
+        }[report.state]
+        about = "certificates" if report.state == "valid" else "http"
+        hint = _hint(config, labels, host)
+        yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=report.error, hint=hint)
+
+
+def _hint(config: HttpConfig, labels: HttpLabels, host: str) -> str:
+    if labels.secret:
+        return f"create a secret with a new certificate, and name it in the label {TLS}"
+    if labels.tls == INTERNAL:
+        return "the leader renews it: check that the swarm has one"
+    if not config.acme.terms_accepted:
+        return f"choose a CA with {_SET_DIRECTORY}, or set the label {TLS}={INTERNAL}"
+    return f"the CA must reach a node at http://{host}. The order is repeated; shoald http renew {host} does it now"

@@ -1,0 +1,161 @@
+"""The operator's changes of the HTTP proxy (`shoald http`). Run on the leader."""
+
+from __future__ import annotations
+
+import re
+from ipaddress import ip_network
+from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.httpproxy import AcmeSettings, HttpCertificate, HttpConfig, HttpListeners, HttpSettingsChange
+from api.wire.httplabels import SECRET, TLS
+from base.clock import timestamp
+from manager import operations as ops
+from manager.httpproxy import renewal, x509
+from manager.httpproxy.checks import check_ports
+from manager.httpproxy.routes import config_of, routed_services
+from manager.spec import constraints
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+
+T = TypeVar("T")
+
+SUBNETS_MAX: Final = 50
+"""HAProxy reads at most 64 words in a line."""
+ROOTS_BYTES_MAX: Final = 100_000
+_EMAIL: Final = re.compile(r"[^\s@,]{1,64}@[A-Za-z0-9.-]{1,253}")
+
+
+class HttpSettings:
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def handlers(self) -> ops.Handlers:
+        return {
+            ops.UpdateHttpSettings: self.update,
+            ops.RenewHttpCertificate: self.renew,
+            ops.GetInternalCa: self.internal_ca,
+        }
+
+    async def update(self, operation: ops.UpdateHttpSettings) -> None:
+        def change(batch: Batch) -> None:
+            before = config_of(batch.view)
+            config = changed(before, operation.change)
+            if any(routed_services(batch.view)):
+                check_ports(batch.view, config)
+            batch.put(config)
+            for certificate in batch.view.all(HttpCertificate) if config.acme != before.acme else ():
+                if certificate.order is not None and certificate.order.failures and not batch.full:
+                    batch.put(replace(certificate, order=replace(certificate.order, retry_at=0)))
+
+        await self._store.update(Component.CONTROL_API, change)
+
+    async def renew(self, operation: ops.RenewHttpCertificate) -> None:
+        def change(batch: Batch) -> None:
+            host = operation.host.lower()
+            tls = renewal.wanted(batch.view).get(host)
+            if tls is None:
+                raise NotFound(f"no service has an HTTPS route for host {host!r}. shoald http lists the routes")
+            if tls.startswith(SECRET):
+                raise Conflict(f"cannot renew the certificate of {host}: create a new secret, and name it in {TLS}")
+            source = renewal.source_of(batch.view, config_of(batch.view), tls)
+            if not source:
+                raise Conflict(f"cannot renew the certificate of {host}: no ACME directory with accepted terms is set")
+            certificate = batch.view.get(HttpCertificate, host) or HttpCertificate(id=host)
+            order = certificate.order
+            if order is not None and order.directory == source and order.retry_after > batch.now:
+                raise Conflict(
+                    f"cannot renew the certificate of {host} now: the CA has asked to wait until "
+                    f"{timestamp(order.retry_after)}. The order is repeated then"
+                )
+            batch.put(replace(certificate, renewal_requested=True, order=order and replace(order, retry_at=0)))
+
+        await self._store.update(Component.CONTROL_API, change)
+
+    async def internal_ca(self, operation: ops.GetInternalCa) -> str:
+        return (await self._store.update(Component.CONTROL_API, with_ca)).ca_certificate_pem.decode()
+
+
+def with_ca(batch: Batch) -> HttpConfig:
+    """The configuration, with the internal CA created if there is none."""
+    config, cluster = config_of(batch.view), batch.view.cluster()
+    if not config.ca_key_pem:
+        certificate_pem, key_pem = x509.new_ca(cluster.id if cluster is not None else "", batch.now)
+        config = replace(config, ca_certificate_pem=certificate_pem, ca_key_pem=key_pem)
+        batch.put(config)
+    return config
+
+
+def changed(config: HttpConfig, change: HttpSettingsChange) -> HttpConfig:
+    """Raises InvalidArgument."""
+    wanted = _or(change.constraints, config.constraints)
+    try:
+        constraints.parse(wanted)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"invalid constraint: {error.message} (example: node.labels.edge==true)") from None
+    return replace(
+        config, listeners=_listeners(config.listeners, change), constraints=wanted, acme=_acme(config.acme, change)
+    )
+
+
+def _or(given: T | None, present: T) -> T:
+    return present if given is None else given
+
+
+def _listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListeners:
+    http_port, https_port = _or(change.http_port, present.http_port), _or(change.https_port, present.https_port)
+    for port in (http_port, https_port):
+        if not 0 < port < 65536:
+            raise InvalidArgument(f"invalid port {port}: expected a port from 1 to 65535")
+    if http_port == https_port:
+        raise InvalidArgument(f"HTTP and HTTPS cannot both use port {http_port}")
+    subnets = [_subnet(text) for text in _or(change.trusted_proxies, present.trusted_proxies)]
+    if len(subnets) > SUBNETS_MAX:
+        raise InvalidArgument(f"{len(subnets)} trusted proxies are too many: the limit is {SUBNETS_MAX} subnets")
+    return HttpListeners(http_port=http_port, https_port=https_port, trusted_proxies=subnets)
+
+
+def _subnet(text: str) -> str:
+    try:
+        if "%" not in text:
+            return str(ip_network(text, strict=False))
+    except ValueError:
+        pass
+    raise InvalidArgument(f"invalid trusted proxy {text!r}: expected an address or a subnet (example: 10.0.0.0/24)")
+
+
+def _acme(present: AcmeSettings, change: HttpSettingsChange) -> AcmeSettings:
+    directory = _or(change.acme_directory, present.directory)
+    if directory != present.directory:  # the terms and the roots were those of another CA
+        present = AcmeSettings(email=present.email)
+    if directory and not _is_https_url(directory):
+        raise InvalidArgument("invalid ACME directory: expected a URL that starts with https://, without a login")
+    if change.acme_accept_terms and not directory:
+        raise InvalidArgument("cannot accept the terms of service: no ACME directory is set. Add --acme-directory URL")
+    email = _or(change.acme_email, present.email)
+    if email and not _EMAIL.fullmatch(email):
+        raise InvalidArgument(f"invalid email address {email!r}")
+    roots = present.ca_pem if change.acme_ca_certificate is None else _roots(change.acme_ca_certificate)
+    accepted = _or(change.acme_accept_terms, present.terms_accepted)
+    return AcmeSettings(directory=directory, terms_accepted=accepted, email=email, ca_pem=roots)
+
+
+def _is_https_url(text: str) -> bool:
+    try:
+        url = urlsplit(text)
+        complete = bool(url.hostname) and url.port != 0 and "@" not in url.netloc
+    except ValueError:
+        return False
+    return complete and re.fullmatch(r"https://[!-~]{1,2000}", text) is not None
+
+
+def _roots(text: str) -> bytes:
+    if len(text) > ROOTS_BYTES_MAX:
+        raise InvalidArgument(f"the ACME server's CA file is too large: the limit is {ROOTS_BYTES_MAX} bytes")
+    try:
+        return x509.read_roots(text.encode()) if text else b""
+    except ValueError:
+        raise InvalidArgument("the ACME server's CA file has no readable certificate in PEM format") from None

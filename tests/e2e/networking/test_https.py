@@ -1,0 +1,181 @@
+"""The HTTP proxy on a swarm of a manager and a worker, as docs/https.md describes it."""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from lab import hosts, swarm
+from lab.lab import Lab, running
+from lab.wait import until
+from manager.httpproxy import x509
+from tests.e2e.client import Today, fetch
+from tests.e2e.conftest import RUN
+from tests.e2e.network_load import app
+from tests.e2e.services import Swarm
+from tests.support.https import get, labels, no_failed_request, shoald, wait_served
+from tests.support.swarm_cli import cli, containers, wait_running
+
+pytestmark = pytest.mark.timeout(300)
+NODES = ("m1", "w1")
+HTTPD = 'mkdir /www; hostname >/www/index.html; trap exit TERM; httpd -p "${PORT:-80}" -h /www; sleep 1d & wait'
+CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], 80), 0.5)"
+
+
+@pytest.fixture(scope="module")
+def _lab() -> Iterator[Lab]:
+    with running(f"{RUN}-https", managers=1, workers=1, daemon_args=("--metrics-addr", "127.0.0.1:9323")) as lab:
+        swarm.form(lab)
+        yield lab
+
+
+@pytest.fixture
+def lab(_lab: Lab) -> Iterator[Lab]:
+    yield _lab
+    if left := cli(_lab).ok("service", "ls", "-q").split():
+        cli(_lab).ok("service", "rm", *left)
+    for node in NODES:
+        until(
+            lambda node=node: not (hosts.host_run(_lab.name, node) / "shoal/http").exists(),
+            timeout_s=30,
+            what="no proxy",
+        )
+        assert get(_lab, node, "shop.test") is None
+
+
+def httpd(lab: Lab, name: str, *options: str) -> None:
+    cli(lab).ok("service", "create", "--name", name, *options, "busybox", "sh", "-c", HTTPD)
+
+
+def update(lab: Lab, name: str, *options: str) -> None:
+    """Waits until the update has replaced all tasks."""
+    before = {each for ids in containers(lab, name, NODES).values() for each in ids}
+    Today(lab.socket("m1")).ok("service", "update", "--detach", "--update-order=start-first", *options, name)
+
+    def replaced() -> bool:
+        now = {each for ids in containers(lab, name, NODES).values() for each in ids}
+        return len(now) == len(before) and not now & before
+
+    until(replaced, timeout_s=90, what=f"new tasks of {name}", interval_s=0.2)
+
+
+def test_every_node_serves_https_through_a_rolling_update(lab: Lab) -> None:
+    app(lab, "shop", *labels("shop.test", tls="internal"), "--update-parallelism=2", replicas=2)
+    roots = shoald(lab, "http", "ca")
+    for node in NODES:
+        wait_served(lab, node, "shop.test", roots)
+        assert get(lab, node, "shop.test", path="/a?b").location == "https://shop.test/a?b"
+    tasks = {each for ids in containers(lab, "shop", NODES).values() for each in ids}
+    until(lambda: {get(lab, "w1", "shop.test", roots).body for _ in tasks} == tasks, timeout_s=30, what="both tasks")
+    with no_failed_request(lab, NODES, "shop.test", roots):
+        update(lab, "shop", "--force")
+    key = (next((hosts.host_run(lab.name, "w1") / "shoal/http/certificates").iterdir())).read_bytes().splitlines()[-3]
+    for node in NODES:
+        stored = (path for path in hosts.host_lib(lab.name, node).rglob("*.db*") if path.is_file())
+        assert not [path for path in stored if key in path.read_bytes()]
+
+
+@pytest.mark.thorough
+def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> None:
+    for name in ("one", "two"):
+        cli(lab).ok("network", "create", "--driver=overlay", name)
+        httpd(lab, name, "--mode=global", f"--network={name}", *labels(f"{name}.test", tls="off"))
+    httpd(lab, "published", "--mode=global", "--publish=8080:80")
+    tasks = []
+    for name in ("one", "two", "published"):
+        wait_running(lab, name, 2)
+        for node, (container,) in containers(lab, name, NODES).items():
+            pid = cli(lab, node).state(container)["Pid"]
+            shown = lab.run(node, "nsenter", "-t", str(pid), "-n", "ip", "-j", "-4", "addr").stdout
+            addresses = [each["local"] for link in json.loads(shown)[1:] for each in link["addr_info"]]
+            tasks.append((name, node, pid, addresses))
+    reached = {
+        (name, other)
+        for name, node, pid, own in tasks
+        for other, _, _, addresses in tasks
+        for address in addresses
+        if node == "w1"
+        and address not in own  # each host has the same addresses on docker_gwbridge
+        and lab.run(node, "nsenter", "-t", str(pid), "-n", sys.executable, "-IS", "-c", CONNECT, address).returncode
+        == 0
+    }
+    assert reached == {("one", "one"), ("two", "two"), ("published", "published")}
+    assert all(wait_served(lab, node, f"{name}.test") for node in NODES for name in ("one", "two"))
+    assert fetch(lab, "w1", "http://m1:8080/")
+
+
+@pytest.mark.thorough
+def test_no_request_fails_during_restarts_drains_and_renewals(lab: Lab) -> None:
+    app(lab, "shop", *labels("shop.test", tls="internal"), replicas=2)
+    roots = shoald(lab, "http", "ca")
+    first, _ = (wait_served(lab, node, "shop.test", roots) for node in NODES)
+    with no_failed_request(lab, NODES, "shop.test", roots):
+        for node in NODES:
+            lab.kill(node, signal.SIGKILL)
+            lab.start(node)
+        swarm.wait_ready(lab, 2)
+        shoald(lab, "http", "renew", "shop.test")
+        for node in NODES:
+            wait_served(lab, node, "shop.test", roots, unlike=first.certificate)
+        shoald(lab, "http", "set", "--trusted-proxy", "192.0.2.0/24")  # starts a new process
+        cli(lab).ok("node", "update", "--availability=drain", "w1")
+        until(lambda: not containers(lab, "shop", NODES)["w1"], timeout_s=60, what="the drain")
+        wait_running(lab, "shop", 2)
+        cli(lab).ok("node", "update", "--availability=active", "w1")
+        update(lab, "shop", "--force")
+    assert lab.log("w1").read_text().count("restarting the HTTP proxy") == 0
+    lab.power_off("w1")
+    lab.start("w1")
+    wait_served(lab, "w1", "shop.test", roots)
+
+
+@pytest.mark.thorough
+def test_labels_change_on_a_running_service(lab: Lab) -> None:
+    httpd(lab, "shop", "--endpoint-mode=dnsrr")
+    wait_running(lab, "shop", 1)
+    add = [option.replace("--label", "--label-add") for option in labels("shop.test", tls="off")]
+    update(lab, "shop", *add)
+    wait_served(lab, "w1", "shop.test")
+    update(lab, "shop", "--label-add=shoal.http.port=81", "--env-add=PORT=81")
+    task = wait_served(lab, "w1", "shop.test").body
+    ca, key = x509.new_ca("mine", time.time_ns())
+    pem = x509.issue("*.shop.test", ca, key, time.time_ns()).pem.decode()
+    Today(lab.socket("m1")).ok("secret", "create", "site", "-", stdin=pem)
+    cli(lab).ok(
+        "service", "update", "--label-add=shoal.http.tls=secret:site", "--label-add=shoal.http.host=a.shop.test", "shop"
+    )
+    assert wait_served(lab, "w1", "a.shop.test", ca.decode()).body == task
+    assert get(lab, "w1", "shop.test").status == 404
+    assert Swarm(lab).call("POST", "/swarm/http/renew?host=a.shop.test").status == 409
+
+
+@pytest.mark.thorough
+def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
+    cli(lab, "w1").ok("run", "-d", "--name=holder", "-p", "443:80", "busybox", "sleep", "1d")
+    httpd(lab, "shop", *labels("shop.test", tls="off"))
+    httpd(lab, "blog", *labels("blog.test"))
+    wait_served(lab, "m1", "shop.test")
+    until(lambda: "Failed:   w1: cannot listen on port 443" in shoald(lab, "http"), timeout_s=30, what="the error")
+    doctor = " ".join(lab.run("m1", "shoald", "doctor").stdout.split())
+    assert "The HTTP proxy on w1 has failed: cannot listen on port 443" in doctor
+    assert "blog has no certificate for blog.test: no ACME directory is set" in doctor
+    assert "certificate of blog.test (acme): none yet; no ACME directory is set" in shoald(lab, "status", "blog")
+    cli(lab, "w1").ok("rm", "-f", "holder")
+    wait_served(lab, "w1", "shop.test")
+    expected = ('shoal_proxy_requests_total{node="w1"', 'shoal_proxy_route_info{host="shop.test",path="/"')
+    until(
+        lambda: all(each in fetch(lab, "m1", "http://127.0.0.1:9323/metrics") for each in expected),
+        timeout_s=30,
+        what="metrics",
+    )
+    shoald(lab, "http", "set", "--http-port=8000", "--constraint=node.role==manager")
+    wait_served(lab, "m1", "shop.test", port=8000)
+    until(lambda: not (hosts.host_run(lab.name, "w1") / "shoal/http").exists(), timeout_s=30, what="no proxy on w1")
+    assert get(lab, "m1", "shop.test") is None
+    shoald(lab, "http", "set", "--http-port=80", "--constraint=")
+    wait_served(lab, "w1", "shop.test")

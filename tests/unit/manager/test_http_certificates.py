@@ -1,0 +1,150 @@
+"""The leader's certificate loop. Complete orders are tested against Pebble in tests/e2e/networking/test_acme.py."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import time
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from api.errors import Conflict, NotSupported
+from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpSettingsChange
+from api.types.objects import Service
+from api.types.swarm import ServiceSpec
+from base.clock import NS, SystemClock
+from base.supervise import alongside
+from manager import operations as ops
+from manager.httpproxy import acmeclient, renewal, x509
+from manager.httpproxy.loop import CertificateLoop
+from manager.httpproxy.report import service_problems
+from manager.httpproxy.settings import HttpSettings
+from manager.store.store import Store
+from manager.store.transitions import Component
+from manager.store.view import View
+from tests.support.manager_networks import fill
+
+DAY_NS = 86400 * NS
+HOST = "shop.test"
+
+
+class ShiftedClock(SystemClock):
+    shift_ns = 0
+
+    def now_ns(self) -> int:
+        return super().now_ns() + self.shift_ns
+
+
+@contextlib.asynccontextmanager
+async def leader(tls: str, check_level: Callable[[View], None] = lambda view: None) -> AsyncIterator[Store]:
+    store = Store(ShiftedClock()).copy()
+    labels = {"shoal.http.host": HOST, "shoal.http.port": "80", "shoal.http.tls": tls}
+    await fill(store, Service(id="web", spec=ServiceSpec(name="web", labels=labels)))
+    async with alongside(CertificateLoop(store, check_level, lambda index: True).run()) as loop:
+        yield store
+        assert not loop.done()
+
+
+async def stored(store: Store, condition: Callable[[HttpCertificate | None], object]) -> HttpCertificate:
+    async with asyncio.timeout(30), store.watch(("http_certificates",)) as watch:
+        while not condition(certificate := store.view().get(HttpCertificate, HOST)):
+            await watch.next()
+    return certificate
+
+
+def problems(store: Store, now: int) -> list[tuple[str, str]]:
+    return [(each.about, each.why) for each in service_problems(store.view(), store.view().get(Service, "web"), now)]
+
+
+async def test_an_internal_certificate_is_renewed_and_goes_with_its_route() -> None:
+    async with leader("internal") as store:
+        first = await stored(store, bool)
+        assert problems(store, first.not_after - 1) == []
+        assert problems(store, first.not_after) == [("http", "")]
+        store.clock.shift_ns = 61 * DAY_NS
+        await fill(store, store.view().get(Service, "web"))
+        second = await stored(store, lambda certificate: certificate.pem != first.pem)
+        assert second.not_after - first.not_after >= 61 * DAY_NS
+        await store.update(Component.CONTROL_API, lambda batch: batch.delete(batch.view.get(Service, "web")))
+        await stored(store, lambda certificate: certificate is None)
+
+
+async def test_nothing_is_stored_while_a_manager_is_older() -> None:
+    checked = asyncio.Event()
+
+    def refuse(view: View) -> None:
+        checked.set()
+        raise NotSupported("upgrade all managers first")
+
+    async with leader("internal", refuse) as store:
+        index = store.view().index
+        await checked.wait()
+        await store.update(Component.MANAGER, lambda batch: None)
+        assert store.view().index == index
+
+
+async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    requests: list[web.BaseRequest] = []
+
+    async def rate_limited(request: web.BaseRequest) -> web.Response:
+        requests.append(request)
+        problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many requests"}
+        return web.json_response(problem, status=429, headers={"Retry-After": "7200"})
+
+    ca, key = x509.new_ca("test", time.time_ns())
+    (tmp_path / "server.pem").write_bytes(x509.issue("localhost", ca, key, time.time_ns()).pem)
+    (tmp_path / "netrc").write_text("default login root password of-the-host\n")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    monkeypatch.setenv("no_proxy", "*")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem")
+    runner = web.ServerRunner(web.Server(rate_limited))
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
+    change = HttpSettingsChange(acme_directory=f"https://localhost:{runner.addresses[0][1]}/", acme_accept_terms=True)
+    try:
+        async with leader("acme") as store:
+            settings = HttpSettings(store)
+            assert problems(store, 0) == [("http", "no ACME directory is set")]
+            await settings.update(ops.UpdateHttpSettings(change=change))
+            untrusted = await stored(store, lambda each: each and each.order.failures == 1)
+            assert "certificate verify failed" in untrusted.order.error
+            await settings.update(ops.UpdateHttpSettings(change=HttpSettingsChange(acme_ca_certificate=ca.decode())))
+            limited = await stored(store, lambda each: each.order.failures == 2)
+            assert problems(store, 0) == [("http", "rateLimited: too many requests")]
+            assert renewal.due_at(limited, change.acme_directory) > time.time_ns() + 7100 * NS
+            with pytest.raises(Conflict, match="the CA has asked to wait"):
+                await settings.renew(ops.RenewHttpCertificate(host=HOST))
+    finally:
+        await runner.cleanup()
+    assert ["Authorization" in each.headers for each in requests] == [False]
+
+
+def test_retry_after_has_seconds_or_a_date() -> None:
+    values = ("120", "Thu, 01 Jan 1970 00:10:00 GMT", "Thu, 01 Jan 1970 00:00:00 GMT", "soon", "", "-5", "9" * 400)
+    assert [acmeclient.retry_after_s(each, 100) for each in values] == [120, 500, 0, 0, 0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("refused", "delays_s", "url"),
+    [(True, [60, 180, 540, 1620, 4860, 14580, 21600], ""), (False, [5, 15, 45, 135, 405, 900, 900], "open")],
+)
+def test_failures_back_off(refused: bool, delays_s: list[int], url: str) -> None:
+    order = AcmeOrder(directory="https://a.test/", url="open")
+    for delay_s in delays_s:
+        order = renewal.failed(order, "failed", 0, refused=refused)
+        assert renewal.due_at(HttpCertificate(id=HOST, order=order), order.directory) == delay_s * NS
+    assert order.url == url
+    assert renewal.due_at(HttpCertificate(id=HOST, order=order), "https://b.test/") == 0
+
+
+def test_an_acme_certificate_outlasts_its_route() -> None:
+    certificate = HttpCertificate(id=HOST, source="https://a.test/", not_before=0, not_after=90 * DAY_NS)
+    assert renewal.due_at(certificate, "https://a.test/") == 60 * DAY_NS
+    assert renewal.removed_at(certificate) == 90 * DAY_NS
+    assert renewal.removed_at(replace(certificate, source="secret:id")) == 0

@@ -1,0 +1,77 @@
+"""What the proxy should serve, derived from the services on the ingress network. Pure.
+
+Invariant: every text in a `Desired` matches a pattern without whitespace, quotes or separators, so it is safe in
+HAProxy's files and commands. The managers have validated the labels already; this is the second check.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Container, Iterable
+from functools import lru_cache
+from ipaddress import IPv4Address
+from typing import NamedTuple
+
+import msgspec
+
+from api.types.dataplane import OverlayService
+from api.types.httpproxy import HttpBackend
+from api.wire.httplabels import CHALLENGE_PATH, HOST_PATTERN, PATH_PATTERN
+
+TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
+
+
+class Route(NamedTuple):
+    service_id: str
+    tls: bool
+    cookie_path: str
+    """Empty without sticky sessions."""
+
+
+class Desired(msgspec.Struct):
+    routes: dict[str, Route] = msgspec.field(default_factory=dict)
+    """By host name and path prefix: `shop.example.com/api/`."""
+    challenges: dict[str, str] = msgspec.field(default_factory=dict)
+    """The ACME account's thumbprint, by keys of the same form."""
+    servers: dict[str, dict[str, str]] = msgspec.field(default_factory=dict)
+    """By service id and server name: the address and options of each serving task."""
+    idle_servers: set[str] = msgspec.field(default_factory=set)
+    """The names of tasks that exist and get no new requests."""
+    certificates: dict[str, str] = msgspec.field(default_factory=dict)
+    """Host names by certificate id."""
+
+
+def derive(services: Iterable[OverlayService], certificates: Container[str]) -> Desired:
+    """`certificates`: the ids of those that this node has."""
+    desired = Desired()
+    for service in sorted(services, key=lambda each: each.id):
+        route = service.http
+        if route is None or not TOKEN.fullmatch(service.id):
+            continue
+        hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
+        for host in hosts:
+            for path in filter(PATH_PATTERN.fullmatch, route.paths):
+                cookie_path = (path.rstrip("/") or "/") if route.sticky else ""
+                if host + path not in desired.routes:
+                    desired.routes[host + path] = Route(service.id, route.tls, cookie_path)
+                    desired.servers[service.id] = {}
+            if TOKEN.fullmatch(route.acme_thumbprint):
+                desired.challenges[host + CHALLENGE_PATH] = route.acme_thumbprint
+        for certificate in route.certificates:
+            if certificate.id in certificates and certificate.host in hosts:
+                desired.certificates[certificate.id] = certificate.host
+        for task in service.tasks if service.id in desired.servers else ():
+            name, target = _server(task.id, task.address, route.outdated_backends.get(task.id, route.backend))
+            if task.serving:
+                desired.servers[service.id][name] = target
+            else:
+                desired.idle_servers.add(name)
+    return desired
+
+
+@lru_cache(maxsize=32768)
+def _server(task_id: str, address: str, backend: HttpBackend) -> tuple[str, str]:
+    """The name is the same on every node, because it is the value of the sticky cookie."""
+    target = f"{IPv4Address(address)}:{backend.port}" + (" proto h2" if backend.h2c else "")
+    return hashlib.sha256(f"{task_id} {target}".encode()).hexdigest()[:16], target

@@ -1,0 +1,251 @@
+"""One HAProxy process: starts or adopts it, and brings its routes, servers and certificates up to date.
+
+The process itself is the record of its state. A daemon that adopts it reads the state through the runtime API, and
+copies the listening sockets from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import select
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from api.errors import Internal
+from api.types.usage import RequestCounts
+from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
+from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy.desired import Desired
+from worker.engine.networks.httpproxy.runtimeapi import RuntimeApi
+from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.syscalls import netns
+
+START_S = 60.0
+EXIT_S = 5.0
+_SYSCTLS = {
+    "ipv4/ip_local_port_range": "1024\t65535",  # all connections to a task have the same source address
+    "ipv4/tcp_tw_reuse": "1",
+    "ipv4/tcp_retries2": "5",  # a request to a dead host fails after 13 s instead of 15 min
+}
+
+
+def launch(program: str, directory: Path, files: Mapping[str, str], fds: Sequence[int], namespace: Path) -> None:
+    """Start HAProxy in a network namespace. Blocking. Raises Internal, OSError."""
+    (directory / config.CHROOT).mkdir(mode=0o555, exist_ok=True)
+    for name, text in files.items():
+        (directory / name).write_text(text)
+    argv = [program, "-D", "-f", str(directory / config.CONFIG), "-p", config.PID_FILE]
+    output = directory / "start.log"
+
+    def run() -> int:
+        for name, value in _SYSCTLS.items():
+            sysctl(name, value)
+        with output.open("wb") as log:
+            return subprocess.run(
+                argv,
+                cwd=directory,
+                env={"PATH": os.defpath},
+                pass_fds=fds,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                timeout=START_S,
+                check=False,
+            ).returncode
+
+    try:
+        status = netns.call(namespace, run)
+    except subprocess.TimeoutExpired:
+        raise Internal(f"{program} did not start within {START_S:g} s") from None
+    if status != 0:
+        lines = output.read_text(errors="replace").splitlines()
+        reason = " ".join([line for line in lines if "ALERT" in line] or lines)
+        raise Internal(f"{program} exited with status {status}: {reason[:500]}")
+
+
+class HaproxyProcess:
+    """Methods raise OSError when the process is gone or does not respond, and Internal when it refuses a change."""
+
+    def __init__(self, directory: Path, pid: int, pidfd: int) -> None:
+        self.pid = pid
+        self.signature = ""
+        self._directory = directory
+        self._pidfd = pidfd
+        self._fds: list[int] = []
+        self._api: RuntimeApi | None = None
+        self._routes: dict[str, str] = {}
+        self._servers: dict[tuple[str, str], bool] = {}
+        self._certificates: set[str] = set()
+        self._unused: list[str] = []
+        """Backends without a route, a server or a counted request."""
+
+    @classmethod
+    def find(cls, directory: Path) -> HaproxyProcess | None:
+        """The newest process that was started in `directory`, if it still runs."""
+        try:
+            return cls._open(directory, int((directory / config.PID_FILE).read_text()))
+        except (OSError, ValueError):
+            return None
+
+    @classmethod
+    def find_all(cls, directory: Path) -> list[HaproxyProcess]:
+        """Including replaced processes that still have open connections. Blocking."""
+        found = (cls._open(directory, int(name)) for name in os.listdir("/proc") if name.isdecimal())
+        return [process for process in found if process is not None]
+
+    @classmethod
+    def _open(cls, directory: Path, pid: int) -> HaproxyProcess | None:
+        try:
+            pidfd = pidfd_open(pid)
+        except OSError:
+            return None
+        with contextlib.suppress(OSError):
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes()
+            is_ours = b"\0-D\0-f\0" + os.fsencode(directory / config.CONFIG) + b"\0" in arguments
+            # A container's process may have the same arguments.
+            if is_ours and os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid"):
+                return cls(directory, pid, pidfd)
+        os.close(pidfd)
+        return None
+
+    @property
+    def api(self) -> RuntimeApi:
+        if self._api is None:
+            raise ConnectionResetError("not connected to HAProxy")
+        return self._api
+
+    @property
+    def exited(self) -> bool:
+        poll = select.poll()
+        poll.register(self._pidfd, select.POLLIN)
+        return bool(poll.poll(0))
+
+    async def connect(self, on_exit: Callable[[], None]) -> None:
+        """Read the process's state."""
+        self._api = await RuntimeApi.connect(self._directory)
+        self.signature, *fds = (await self.api.description()).split() or [""]
+        self._fds = [int(fd) for fd in fds]
+        self._routes = await self.api.routes()
+        self._servers = await self.api.servers()
+        self._certificates = await self.api.certificates()
+        used = {*config.backends_in(self._routes).values(), *(backend for backend, _ in self._servers)}
+        counts = await self.api.counts()
+        self._unused = [name for name in reversed(counts) if name not in used and not counts[name].requests]
+        loop = asyncio.get_running_loop()
+
+        def exited() -> None:
+            loop.remove_reader(self._pidfd)
+            on_exit()
+
+        loop.add_reader(self._pidfd, exited)
+
+    def listening_sockets(self) -> list[socket.socket]:
+        return [socket.socket(fileno=pidfd_getfd(self._pidfd, fd)) for fd in self._fds]
+
+    def close(self) -> None:
+        """The process keeps running."""
+        if self._api is not None:
+            self._api.close()
+        asyncio.get_running_loop().remove_reader(self._pidfd)
+        os.close(self._pidfd)
+
+    async def stop_accepting(self) -> None:
+        """Close the listening sockets, and each connection after its next response. Unlike after `finish`, the servers
+        can still be changed."""
+        await self.api.change("shutdown frontend web")
+
+    def finish(self) -> None:
+        """Let the process exit after its last connection. Includes `close`."""
+        with contextlib.suppress(ProcessLookupError):
+            pidfd_send_signal(self._pidfd, signal.SIGUSR1)
+        self.close()
+
+    async def kill(self) -> None:
+        """Returns when the process has released its ports. Includes `close`."""
+        loop, exited = asyncio.get_running_loop(), asyncio.Event()
+        try:
+            with contextlib.suppress(ProcessLookupError, TimeoutError):
+                pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                loop.add_reader(self._pidfd, exited.set)
+                async with asyncio.timeout(EXIT_S):
+                    await exited.wait()
+        finally:
+            self.close()
+
+    async def counts(self) -> dict[str, RequestCounts]:
+        """By service id, for services that have had a request."""
+        counts = await self.api.counts()
+        return {
+            service: counts[name] for service, name in config.backends_in(self._routes).items() if counts[name].requests
+        }
+
+    async def update(self, desired: Desired) -> bool:
+        """Additions come before removals, so a request always finds a route, a server and a certificate. Returns False
+        if a service is left out because no backend is unused."""
+        backends = config.backends_in(self._routes)
+        for service_id in desired.servers:
+            if service_id not in backends and self._unused:
+                backends[service_id] = self._unused.pop()
+        servers = {
+            (backends[service_id], name): target
+            for service_id, targets in desired.servers.items()
+            if service_id in backends
+            for name, target in targets.items()
+        }
+        await self._enable_servers(servers)
+        await self._disable_servers(servers, desired.idle_servers)
+        await self._add_certificates(desired.certificates)
+        await self._write_routes(config.map_entries(desired, backends))
+        await self._remove_certificates(desired.certificates)
+        return desired.servers.keys() <= backends.keys()
+
+    async def _enable_servers(self, servers: Mapping[tuple[str, str], str]) -> None:
+        for key, target in servers.items():
+            if key not in self._servers:
+                await self.api.change(f"add server {'/'.join(key)} {target}", "New server registered")
+                self._servers[key] = False
+            if not self._servers[key]:
+                await self.api.change(f"enable server {'/'.join(key)}")
+                self._servers[key] = True
+
+    async def _disable_servers(self, servers: Mapping[tuple[str, str], str], idle: set[str]) -> None:
+        """A disabled server finishes its requests. HAProxy refuses to delete it before; a later update tries again."""
+        for key in self._servers.keys() - servers.keys():
+            if self._servers[key]:
+                await self.api.change(f"disable server {'/'.join(key)}")
+                self._servers[key] = False
+            elif key[1] not in idle and "Server deleted" in await self.api.request(f"del server {'/'.join(key)}"):
+                del self._servers[key]
+
+    async def _write_routes(self, routes: Mapping[str, str]) -> None:
+        for key, value in routes.items():
+            if self._routes.get(key) != value:
+                await self.api.change(f"{'set' if key in self._routes else 'add'} map {config.ROUTES} {key} {value}")
+                self._routes[key] = value
+        for key in self._routes.keys() - routes.keys():
+            await self.api.change(f"del map {config.ROUTES} {key}")
+            del self._routes[key]
+
+    async def _add_certificates(self, certificates: Mapping[str, str]) -> None:
+        for certificate_id in certificates.keys() - self._certificates:
+            file = config.certificate_file(certificate_id)
+            pem = (self._directory / file).read_text()
+            await self.api.change(f"new ssl cert {file}", "New empty certificate store")
+            await self.api.change(f"set ssl cert {file}", "Transaction created", pem)
+            await self.api.change(f"commit ssl cert {file}", "Success")
+            entry = f"{file} {certificates[certificate_id]}"
+            await self.api.change(f"add ssl crt-list {config.CERTIFICATES}", "Success", entry)
+            self._certificates.add(certificate_id)
+
+    async def _remove_certificates(self, certificates: Mapping[str, str]) -> None:
+        for certificate_id in self._certificates - certificates.keys():
+            file = config.certificate_file(certificate_id)
+            await self.api.change(f"del ssl crt-list {config.CERTIFICATES} {file}", "deleted")
+            await self.api.change(f"del ssl cert {file}", "deleted")
+            self._certificates.remove(certificate_id)

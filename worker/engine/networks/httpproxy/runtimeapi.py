@@ -1,0 +1,91 @@
+"""A connection to HAProxy's runtime API, and the formats of its responses."""
+
+from __future__ import annotations
+
+import asyncio
+import csv
+import os
+from pathlib import Path
+
+from api.errors import Internal
+from api.types.usage import RequestCounts
+from worker.engine.networks.httpproxy import config
+
+RESPONSE_S = 10.0
+RESPONSE_BYTES = 64 << 20
+_PROMPT = b"\n> "
+_MAINTENANCE = 0x01
+"""In a server's `srv_admin_state`."""
+
+
+class RuntimeApi:
+    """One command at a time. Methods raise OSError when the process is gone or does not respond."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    @classmethod
+    async def connect(cls, directory: Path) -> RuntimeApi:
+        # Through a descriptor, because the path of a unix socket is limited to 107 bytes.
+        descriptor = os.open(directory, os.O_PATH | os.O_CLOEXEC)
+        try:
+            path = f"/proc/self/fd/{descriptor}/{config.ADMIN_SOCKET}"
+            async with asyncio.timeout(RESPONSE_S):
+                api = cls(*await asyncio.open_unix_connection(path, limit=RESPONSE_BYTES))
+        finally:
+            os.close(descriptor)
+        try:
+            await api.request("prompt")
+        except BaseException:
+            api.close()
+            raise
+        return api
+
+    def close(self) -> None:
+        self._writer.close()
+
+    async def request(self, command: str, payload: str = "") -> str:
+        """The command's output. `payload` must not contain an empty line."""
+        if self._writer.is_closing():
+            raise ConnectionResetError("the connection to HAProxy is closed")
+        self._writer.write((f"{command} <<\n{payload.strip()}\n\n" if payload else f"{command}\n").encode())
+        try:
+            async with asyncio.timeout(RESPONSE_S):
+                response = await self._reader.readuntil(_PROMPT)
+        except BaseException as error:
+            self.close()  # a late response would be taken for that of the next command
+            if isinstance(error, asyncio.IncompleteReadError):
+                raise ConnectionResetError("HAProxy has closed the connection") from None
+            raise
+        return response.removesuffix(_PROMPT).decode(errors="replace").lstrip("+ \n").strip()
+
+    async def change(self, command: str, success: str = "", payload: str = "") -> None:
+        """Raises Internal unless the output contains `success`; without `success`, unless it is empty."""
+        output = await self.request(command, payload)
+        if success not in output if success else output:
+            raise Internal(f"HAProxy refused `{command}`: {output}")
+
+    async def description(self) -> str:
+        lines = (line.partition(": ") for line in (await self.request("show info")).splitlines())
+        return next((value for name, _, value in lines if name == "description"), "")
+
+    async def routes(self) -> dict[str, str]:
+        rows = (line.split() for line in (await self.request(f"show map {config.ROUTES}")).splitlines())
+        return {row[1]: row[2] for row in rows if len(row) == 3}
+
+    async def servers(self) -> dict[tuple[str, str], bool]:
+        """Whether each server is enabled, by backend and name."""
+        rows = (line.split() for line in (await self.request("show servers state")).splitlines())
+        return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in rows if len(row) > 6 and row[0] != "#"}
+
+    async def certificates(self) -> set[str]:
+        lines = (await self.request(f"show ssl crt-list {config.CERTIFICATES}")).splitlines()
+        return {Path(line.split()[0]).stem for line in lines if line.startswith(config.CERTIFICATE_DIRECTORY + "/")}
+
+    async def counts(self, backend: str = "-1") -> dict[str, RequestCounts]:
+        """By backend; by default of all."""
+        rows = csv.reader((await self.request(f"show stat {backend} 2 -1")).splitlines())
+        header = next(rows)
+        requests, errors = header.index("stot"), header.index("hrsp_5xx")
+        return {row[0]: RequestCounts(int(row[requests] or 0), int(row[errors] or 0)) for row in rows if row}

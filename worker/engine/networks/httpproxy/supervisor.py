@@ -1,0 +1,283 @@
+"""Runs this node's HTTP proxy while the swarm has routes.
+
+The daemon opens the listening sockets in the host's network namespace. HAProxy inherits them, and runs in the ingress
+sandbox, from where it reaches the tasks. The sockets stay open when a process dies or is replaced, so new connections
+wait in their queues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import resource
+import shutil
+import socket
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from api.errors import Internal, ShoalError
+from api.types.dataplane import OverlayService
+from api.types.httpproxy import HttpListeners
+from api.types.usage import ProxyUsage, RequestCounts
+from base.supervise import TaskOwner
+from base.unprivileged import User
+from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy.certificates import CertificateFiles
+from worker.engine.networks.httpproxy.desired import Desired, derive
+from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
+
+log = logging.getLogger(__name__)
+
+CHECK_S = 2.0
+"""How often the counters are read, and a failed start is repeated."""
+RESTART_S = 0.2
+"""The least time between two checks, for a process that keeps crashing."""
+BACKLOG = 4096
+CONNECTIONS_MAX = 50_000
+_ADDRESSES = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
+
+
+class Assignment(msgspec.Struct, frozen=True):
+    listeners: HttpListeners
+    services: Sequence[OverlayService]
+    namespace: Path
+    """Of the ingress sandbox."""
+
+
+class HttpProxy:
+    """One per daemon."""
+
+    def __init__(self, directory: Path) -> None:
+        """`directory`: below the exec root."""
+        self._directory = directory.absolute()
+        self._owner = TaskOwner("http-proxy")
+        self._lock = asyncio.Lock()
+        self._changed = asyncio.Event()
+        self._monitor: asyncio.Task[None] | None = None
+        self._assignment: Assignment | None = None
+        self._certificates = CertificateFiles(self._directory)
+        self._desired = Desired()
+        self._adopted = False
+        self._sockets: dict[tuple[int, int], socket.socket] = {}
+        """By address family and port."""
+        self._current: HaproxyProcess | None = None
+        self._replaced: dict[HaproxyProcess, float] = {}
+        """Processes that may get one more request on each idle connection, and until when."""
+        self._error = ""
+        self._retry_s = 0.0
+        self._counts: dict[str, RequestCounts] = {}
+
+    def usage(self) -> ProxyUsage | None:
+        """None on a node that should run no proxy."""
+        if self._assignment is None:
+            return None
+        error = self._error or next(iter(self._certificates.rejected.values()), "")
+        return ProxyUsage(error=error, services=self._counts)
+
+    async def apply(self, assignment: Assignment | None) -> None:
+        """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
+        `usage`, and retried."""
+        self._assignment = assignment
+        if assignment is not None and self._monitor is None:
+            self._monitor = self._owner.spawn(self._run_monitor(), name="monitor")
+        if self._adopted and assignment is None and self._monitor is None:
+            return
+        # In a task of its own: the caller is cancelled when its session ends, and that must not interrupt a command.
+        await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
+
+    async def close(self) -> None:
+        """The proxy keeps running."""
+        async with self._lock:
+            await self._owner.close()
+        for process in self._replaced:
+            process.finish()
+        if self._current is not None:
+            self._current.close()
+        self._close_sockets(keep=())
+
+    async def _run_monitor(self) -> None:
+        while True:
+            await asyncio.sleep(RESTART_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_S):
+                    await self._changed.wait()
+            self._changed.clear()
+            if self._assignment is not None:
+                await self._reconcile(check=True)
+
+    async def _reconcile(self, *, check: bool = False) -> None:
+        async with self._lock:
+            try:
+                if not self._adopted:
+                    self._adopted = True
+                    await self._adopt()
+                if self._assignment is None:
+                    await self._stop()
+                    return
+                await self._serve(self._assignment)
+                if check and self._current is not None:
+                    await self._read_counts(self._current)
+            except (ShoalError, OSError) as error:
+                if str(error) != self._error:
+                    log.error("HTTP proxy failed error=%s", error)
+                self._error, self._retry_s = str(error), time.monotonic() + CHECK_S
+
+    async def _adopt(self) -> None:
+        if not self._directory.exists():
+            return
+        process = HaproxyProcess.find(self._directory)
+        for other in await asyncio.to_thread(HaproxyProcess.find_all, self._directory):
+            if process is not None and other.pid == process.pid:
+                other.close()
+            else:
+                other.finish()
+        if process is None:
+            return
+        try:
+            await process.connect(self._changed.set)
+            self._sockets = {(each.family, each.getsockname()[1]): each for each in process.listening_sockets()}
+        except (OSError, ValueError) as error:
+            log.warning("cannot adopt the running HTTP proxy, replacing it pid=%d error=%r", process.pid, error)
+            await process.kill()
+        else:
+            self._current = process
+
+    async def _serve(self, assignment: Assignment) -> None:
+        certificates = [each for service in assignment.services if service.http for each in service.http.certificates]
+        try:
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+            if not self._certificates.is_current(certificates):
+                await asyncio.to_thread(self._certificates.write, certificates)
+        finally:  # tasks leave the proxy on a full disk too
+            self._desired = derive(assignment.services, self._certificates.ids)
+            complete = await self._update_processes()
+        program = _program()
+        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino)
+        signature = config.signature(assignment.listeners, *facts)
+        if not complete or self._current is None or self._current.signature != signature:
+            if time.monotonic() < self._retry_s:
+                return
+            await self._start(program, assignment, signature)
+        self._error = ""
+
+    async def _update_processes(self) -> bool:
+        """Returns whether the current process serves all of the desired state."""
+        for process, deadline_s in list(self._replaced.items()):
+            if time.monotonic() < deadline_s:
+                with contextlib.suppress(Internal, OSError):
+                    await process.update(self._desired)
+                    continue
+            del self._replaced[process]
+            process.finish()
+        if self._current is None:
+            return False
+        try:
+            if self._current.exited:
+                raise ProcessLookupError("the process has exited")
+            return await self._current.update(self._desired)
+        except Internal as error:
+            log.warning("replacing the HTTP proxy error=%s", error)
+            self._current.signature = ""
+        except OSError as error:
+            await self._kill_current(error)
+        return False
+
+    async def _read_counts(self, process: HaproxyProcess) -> None:
+        try:
+            self._counts = await process.counts()
+        except OSError as error:
+            await self._kill_current(error)
+            self._changed.set()
+
+    async def _kill_current(self, error: OSError) -> None:
+        process, self._current = self._current, None
+        if process is not None:
+            log.error("restarting the HTTP proxy pid=%d error=%r", process.pid, error)
+            await process.kill()
+
+    async def _start(self, program: str, assignment: Assignment, signature: str) -> None:
+        listeners, previous = assignment.listeners, self._current
+        http_fds, https_fds = self._listen(listeners.http_port), self._listen(listeners.https_port)
+        fds = [*http_fds, *https_fds]
+        _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        files = config.files(
+            self._desired,
+            listeners,
+            http_fds=http_fds,
+            https_fds=https_fds,
+            description=" ".join([signature, *map(str, fds)]),
+            user=User.HTTP_PROXY,
+            connections=min(CONNECTIONS_MAX, open_files * 2 // 5),
+        )
+        await asyncio.to_thread(launch, program, self._directory, files, fds, assignment.namespace)
+        if previous is not None:
+            await self._retire(previous)
+        self._close_sockets(keep=(listeners.http_port, listeners.https_port))
+        self._current, self._counts = HaproxyProcess.find(self._directory), {}
+        if self._current is None:
+            raise Internal(f"{program} exited right after its start")
+        try:
+            await self._current.connect(self._changed.set)
+        except OSError as error:
+            await self._kill_current(error)
+            raise
+        log.info("HTTP proxy started pid=%d routes=%d", self._current.pid, len(self._desired.routes))
+
+    async def _retire(self, process: HaproxyProcess) -> None:
+        try:
+            await process.stop_accepting()
+        except (Internal, OSError):
+            process.finish()
+        else:
+            self._replaced[process] = time.monotonic() + config.KEEP_ALIVE_S + CHECK_S
+
+    async def _stop(self) -> None:
+        for process in [*self._replaced, *filter(None, [self._current])]:
+            process.close()
+        self._current, self._replaced = None, {}
+        self._close_sockets(keep=())
+        if self._directory.exists():
+            for process in await asyncio.to_thread(HaproxyProcess.find_all, self._directory):
+                await process.kill()
+            await asyncio.to_thread(shutil.rmtree, self._directory)
+        self._certificates = CertificateFiles(self._directory)
+        self._error, self._retry_s, self._counts = "", 0.0, {}
+
+    def _listen(self, port: int) -> list[int]:
+        """The descriptors of a port's sockets. Raises Internal."""
+        for family, address in _ADDRESSES.items():
+            if (family, port) not in self._sockets:
+                try:
+                    self._sockets[family, port] = socket.create_server((address, port), family=family, backlog=BACKLOG)
+                except OSError as error:
+                    if error.errno != errno.EAFNOSUPPORT:
+                        raise Internal(
+                            f"cannot listen on port {port}: {os.strerror(error.errno or 0).lower()}. Stop the program "
+                            "that uses it, or choose another port with shoald http set"
+                        ) from None
+        return [each.fileno() for (_, number), each in self._sockets.items() if number == port]
+
+    def _close_sockets(self, *, keep: Sequence[int]) -> None:
+        for key in [key for key in self._sockets if key[1] not in keep]:
+            self._sockets.pop(key).close()
+
+
+async def remove(directory: Path) -> None:
+    """Stop the proxy that a daemon has left running in `directory`."""
+    proxy = HttpProxy(directory)
+    await proxy.apply(None)
+    await proxy.close()
+
+
+def _program() -> str:
+    """Raises Internal."""
+    found = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/local/sbin:/usr/sbin")
+    if found is None:
+        raise Internal("haproxy is not installed. Install it on this node: apt install haproxy")
+    return found
