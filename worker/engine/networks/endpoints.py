@@ -61,7 +61,7 @@ def endpoint(
         host=str(subnet.gateway) if subnet is not None and other else "",
         mac=mac or (mac_of(address) if address is not None else _mac_by(identity)),
         interface=interface,
-        link="" if network.parent else f"sv{identity[:12]}",
+        link="" if network.parent else _link(sandbox, identity),
         parent=network.parent,
         names=() if network.name == GATEWAY_NETWORK else _names(sandbox, aliases),
         aliases=aliases,
@@ -78,6 +78,10 @@ def endpoint(
         routed=address is not None and network.option(OPTION_MODE, "") == ROUTED,
         routed6=address6 is not None and network.option(OPTION_MODE6, "") == ROUTED,
     )
+
+
+def _link(sandbox: SandboxRecord, identity: str) -> str:
+    return (sandbox.link_prefix + identity)[:14]
 
 
 def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox: SandboxRecord) -> EndpointRecord:
@@ -104,7 +108,7 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         interface=_interface(network, settings, sandbox.endpoints),
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
-        link=f"sv{identity[:12]}",
+        link=_link(sandbox, identity),
         names=_names(sandbox, aliases),
         aliases=aliases,
         requested_aliases=aliases,

@@ -251,6 +251,10 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     embedded_dns: bool = False
     without_ipv6: bool = False
     """The container gets no IPv6 addresses, and no names for such addresses."""
+    gateway_dns: bool = False
+    """The embedded DNS also answers at the address of the gateway."""
+    link_prefix: str = "sv"
+    """Of the host's ends of its veth pairs."""
     files_of: str = ""
     """Directory with the hosts, hostname and resolv.conf of the sandbox; empty: `directory`."""
 

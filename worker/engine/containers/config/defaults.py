@@ -29,6 +29,10 @@ class Defaults(msgspec.Struct, frozen=True):
     """The names in the setting `runtimes`."""
     cdi_spec_dirs: tuple[str, ...] = CDI_DIRECTORIES
     """The places of files about devices."""
+    stop_timeout: int | None = None
+    """Seconds."""
+    replace_docker: bool = False
+    """Links and paths have the names that dockerd gives them."""
     rotate_logs: bool = False
     """json-file logs without `max-size` are rotated too. This is no setting; see daemon/logrotation.py."""
 

@@ -15,6 +15,10 @@ from worker.engine.interfaces import NetworkRequest
 
 _ONCE = {"pid": "container {0} is not running", "ipc": "can't join IPC of container {0}: container {0} is not running"}
 
+CLUSTER_NODE_LABELS = ("io.x-k8s.kind.cluster", "k3d.cluster", "created_by.minikube.sigs.k8s.io")
+"""Nodes of kind, k3d and minikube make their gateway the name server, because their pods cannot reach 127.0.0.11. They
+expect to redirect it by editing dockerd's iptables rules, and cannot edit ours."""
+
 
 def network_request(
     deps: Deps, record: ContainerRecord, *, checking: bool = False, linked: Sequence[links.Linked] = ()
@@ -49,6 +53,8 @@ def network_request(
         extra_hosts=[*(host_config.extra_hosts or []), *map(links.host_entry, linked)],
         mac_address=config.mac_address,
         without_ipv6=without_ipv6(host_config.sysctls or {}),
+        gateway_dns=any(label in (config.labels or {}) for label in CLUSTER_NODE_LABELS),
+        link_prefix="veth" if deps.defaults.replace_docker else "sv",
         directory=deps.layout.directory(record.id),
         userns=deps.remap_of(record).namespace,
     )

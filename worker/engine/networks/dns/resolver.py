@@ -40,7 +40,8 @@ class EmbeddedResolver:
 
     async def serve(self, record: SandboxRecord) -> None:
         """Start a server in the sandbox's namespace, in place of an earlier server."""
-        await self._servers.start(record.container_id, Path(record.netns))
+        gateway = record.way_out.gateway if record.gateway_dns and record.way_out is not None else ""
+        await self._servers.start(record.container_id, Path(record.netns), gateway)
 
     async def stop(self, record: SandboxRecord) -> None:
         """Idempotent."""

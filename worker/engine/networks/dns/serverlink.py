@@ -37,7 +37,9 @@ RELEASE_S = 5.0
 """Time for the process to close a container's sockets."""
 
 
-def open_sockets(namespace: Path, inherited: Sequence[socket.socket] = ()) -> Sequence[socket.socket]:
+def open_sockets(
+    namespace: Path, inherited: Sequence[socket.socket] = (), gateway: str = ""
+) -> Sequence[socket.socket]:
     """Open a UDP and a listening TCP socket inside the namespace unless they are inherited, and redirect port 53 to
     them. Blocking. On failure nothing stays open."""
 
@@ -51,7 +53,7 @@ def open_sockets(namespace: Path, inherited: Sequence[socket.socket] = ()) -> Se
                 udp.bind((EMBEDDED_DNS, 0))
                 tcp.bind((EMBEDDED_DNS, 0))
                 tcp.listen(CONNECTIONS_WAITING_MAX)
-            apply_here(rules.resolver_table(udp.getsockname()[1], tcp.getsockname()[1]))
+            apply_here(rules.resolver_table(udp.getsockname()[1], tcp.getsockname()[1], gateway))
         except BaseException:
             udp.close()
             tcp.close()
@@ -127,12 +129,14 @@ class DnsServers:
             log.warning("the DNS process has not started, the previous one keeps serving")
         handover.finish()
 
-    async def start(self, container_id: str, namespace: Path) -> None:
-        """Start a server inside `namespace`, in place of an earlier one. Raises OSError, Internal."""
+    async def start(self, container_id: str, namespace: Path, gateway: str = "") -> None:
+        """Start a server inside `namespace`, in place of an earlier one. It also answers at the address `gateway`.
+        Raises OSError, Internal."""
         await self.stop(namespace)
         self.start_process()
         inherited = self._handover.sockets.pop(namespace.name, ()) if self._handover is not None else ()
-        self._served[namespace.name] = _Served(container_id, await self._pool.run(open_sockets, namespace, inherited))
+        sockets = await self._pool.run(open_sockets, namespace, inherited, gateway)
+        self._served[namespace.name] = _Served(container_id, sockets)
         self._send_sockets(namespace.name)
         if self._handover is None and not self._acknowledged and not await self._sync(START_S):
             log.warning("container starts before the DNS process is ready container=%s", container_id[:12])

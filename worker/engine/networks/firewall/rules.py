@@ -373,20 +373,20 @@ def _stranger_rules(outward: Collection[str]) -> Iterable[str]:
 RESOLVER_TABLE = "shoal_dns"
 
 
-def resolver_table(udp_port: int, tcp_port: int) -> str:
-    """Inside a container's namespace: 127.0.0.11:53 leads to the embedded DNS server's free ports. Replaces itself."""
-    return "\n".join(
-        (
-            remove_table(RESOLVER_TABLE),
-            f"table ip {RESOLVER_TABLE} {{",
-            _chain(
-                "output",
-                "type nat hook output priority -100; policy accept;",
-                (
-                    f"ip daddr 127.0.0.11 udp dport 53 dnat to 127.0.0.11:{udp_port}",
-                    f"ip daddr 127.0.0.11 tcp dport 53 dnat to 127.0.0.11:{tcp_port}",
-                ),
-            ),
-            "}",
+def resolver_table(udp_port: int, tcp_port: int, gateway: str = "") -> str:
+    """Inside a container's namespace: 127.0.0.11:53 leads to the embedded DNS server's free ports. So does port 53 of
+    `gateway`, also for the packets that the container forwards. Replaces itself."""
+
+    def redirects(*addresses: str) -> list[str]:
+        return [
+            f"ip daddr {address} {protocol} dport 53 dnat to 127.0.0.11:{port}"
+            for address in filter(None, addresses)
+            for protocol, port in (("udp", udp_port), ("tcp", tcp_port))
+        ]
+
+    chains = [_chain("output", "type nat hook output priority -100; policy accept;", redirects("127.0.0.11", gateway))]
+    if gateway:
+        chains.append(
+            _chain("prerouting", "type nat hook prerouting priority -100; policy accept;", redirects(gateway))
         )
-    )
+    return "\n".join((remove_table(RESOLVER_TABLE), f"table ip {RESOLVER_TABLE} {{", *chains, "}"))

@@ -96,6 +96,8 @@ def sandbox(
         ports={key: tuple(bindings) for key, bindings in request.ports.items()},
         publish_all=request.publish_all,
         without_ipv6=request.without_ipv6,
+        gateway_dns=request.gateway_dns,
+        link_prefix=request.link_prefix,
         files_of=files_of,
     )
     requests = [(network, settings_for(network, request)) for network in networks]
