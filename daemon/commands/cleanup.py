@@ -18,6 +18,7 @@ from typing import Any
 from api.errors import Conflict, Internal, InvalidArgument
 from daemon.commands.unixhttp import UnixConnection
 from daemon.config import settings as daemon_config
+from daemon.config.replacedocker import CGROUP_PARENT
 from daemon.config.settings import Config
 from worker.engine.networks.firewall import firewalld
 from worker.engine.networks.firewall.rules import table_name
@@ -87,9 +88,10 @@ def clear_host(config: Config) -> None:
     except Internal as error:
         sys.stderr.write(f"warning: {error.message}\n")
     for top in (CGROUPS, *CGROUPS.glob("*/")):
-        for path, _, _ in os.walk(top / DEFAULT_CGROUP_PARENT, topdown=False):
-            with suppress(OSError):  # another daemon uses it
-                os.rmdir(path)
+        for parent in (top / DEFAULT_CGROUP_PARENT, *[top / CGROUP_PARENT] * config.containers.replace_docker):
+            for path, _, _ in os.walk(parent, topdown=False):
+                with suppress(OSError):  # another daemon uses it
+                    os.rmdir(path)
     _empty(config.exec_root, NOTES)
 
 

@@ -14,13 +14,16 @@ from importlib import resources
 from pathlib import Path
 
 from api.errors import Conflict, Internal, InvalidArgument, Unavailable
-from daemon.commands import cleanup
+from daemon.commands import cleanup, replacedocker
+from daemon.config import settings as daemon_config
+from daemon.config.replacedocker import MARKER
 from worker.engine.networks.kernel import nft
 
 UNITS = ("shoald.service", "shoald.socket")
 DIRECTORY = Path("/etc/systemd/system")
 PACKAGED = Path("/usr/bin/shoald")
 """The program in the units, from Debian's package."""
+PACKAGED_UNITS = (Path("/usr/lib/systemd/system"), Path("/lib/systemd/system"))
 DOCKER_SOCKET = Path("/run/docker.sock")
 DROP_IN = DIRECTORY / "shoald.socket.d" / "docker.conf"
 GET_DOCKER = "apt install docker-cli || apt install docker.io    # Debian 12 has no docker-cli"
@@ -37,17 +40,30 @@ def install(words: Sequence[str]) -> str:
     parser.add_argument(
         "--docker-socket", action="store_true", help=f"also listen on {DOCKER_SOCKET}, the default of clients"
     )
+    parser.add_argument(
+        "--replace-docker",
+        action="store_true",
+        help="take dockerd's place: its socket, unit names, daemon.json, link names, cgroups and /var/lib/docker",
+    )
     given = parser.parse_args(list(words))
     _need_systemd()
-    _need_programs(cleanup.settings().runtime)
-    if given.docker_socket:
+    replaces = given.replace_docker or MARKER.exists()
+    config = daemon_config.load(["--replace-docker"]) if replaces else cleanup.settings()
+    _need_programs(config.runtime)
+    if given.docker_socket or replaces:
         _need_free(DOCKER_SOCKET)
+    if replaces:
+        _need_no_dockerd()
+        replacedocker.check()
     program = Path(sys.argv[0]).resolve()
     _run("groupadd", "--system", "--force", GROUP)
     if program != PACKAGED:
         for unit in UNITS:
             _write(DIRECTORY / unit, unit_text(unit, program))
-    if given.docker_socket:
+    if replaces:
+        packaged = next((each for each in PACKAGED_UNITS if (each / UNITS[0]).exists()), DIRECTORY)
+        replacedocker.link(packaged if program == PACKAGED else DIRECTORY, config.data_root)
+    if given.docker_socket or replaces:
         _write(DROP_IN, f"[Socket]\nListenStream={DOCKER_SOCKET}\n")
     _run("systemctl", "daemon-reload")
     _run("systemctl", "enable", *UNITS)
@@ -80,6 +96,7 @@ def uninstall(words: Sequence[str]) -> str:
         cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
         _run("systemctl", "disable", "--now", *installed)
+    replacedocker.unlink()
     for path in (DROP_IN, *(DIRECTORY / unit for unit in UNITS)):
         path.unlink(missing_ok=True)
     if DROP_IN.parent.exists():
@@ -144,6 +161,18 @@ def _need_free(path: Path) -> None:
         if not ours and probe.connect_ex(str(path)) == 0:
             raise Conflict(
                 f"another engine answers on {path}; to stop it: systemctl disable --now docker.socket docker.service"
+            )
+
+
+def _need_no_dockerd() -> None:
+    """Raises Conflict. dockerd may listen on other sockets than its default."""
+    for alias, own in replacedocker.ALIASES.items():
+        command = ["systemctl", "show", "--property=Id,ActiveState", alias]
+        shown = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
+        if f"Id={own}" not in shown and {"ActiveState=active", "ActiveState=activating"} & set(shown):
+            raise Conflict(
+                f"cannot replace Docker: {alias} is running. Stop it: systemctl disable --now docker.socket "
+                "docker.service"
             )
 
 

@@ -116,5 +116,7 @@ _FIELDS = {
     "no-new-privileges": "no_new_privileges",
     "seccomp-profile": "seccomp",
     "cdi-spec-dirs": "cdi_spec_dirs",
+    "default-stop-timeout": "stop_timeout",
+    "replace-docker": "replace_docker",
 }
 """The field of `Defaults` for each setting."""

@@ -52,6 +52,12 @@ OPTIONS: tuple[Option, ...] = (
         "switch",
     ),
     Option(
+        "replace-docker",
+        ("--replace-docker",),
+        "read /etc/docker/daemon.json, and use dockerd's names for links, cgroups and paths",
+        "switch",
+    ),
+    Option(
         "bridge",
         ("-b", "--bridge"),
         "name of the default bridge, or none (default: the first free one of shoal0, shoal1 ...)",
@@ -149,6 +155,12 @@ OPTIONS: tuple[Option, ...] = (
         "default stop timeout of containers at host shutdown, in seconds; -1: no limit (default 15)",
         "number",
     ),
+    Option(
+        "default-stop-timeout",
+        ("--default-stop-timeout",),
+        "stop timeout of new containers that have none, in seconds (default 10)",
+        "number",
+    ),
     Option("log-driver", ("--log-driver",), "default log driver of containers"),
     Option("log-opts", ("--log-opt",), "default log driver option, as key=value (repeatable)", "map"),
     Option("runtime", ("--runtime",), "OCI runtime: a name on the PATH or a path (crun by default)"),
@@ -244,6 +256,14 @@ def lowered(value: Any) -> dict[str, Any]:
     return {str(key).lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
 
 
+class Nri(Foreign, frozen=True):
+    """Plugins of the Node Resource Interface may enforce policies, so they must not be skipped silently."""
+
+    def check(self, value: Any) -> None:
+        if not isinstance(value, dict) or value.get("enable"):
+            raise InvalidArgument(f"{self.key}: cannot be enabled: {self.why}")
+
+
 _OWN_RUNTIME = "containers are run without containerd"
 _FIREWALL = "published ports and the isolation of networks are rules of the host's firewall"
 _REALTIME = "real-time scheduling is set for single containers"
@@ -272,6 +292,10 @@ FOREIGN: tuple[Foreign, ...] = (
     Foreign("allow-nondistributable-artifacts", "layers that may not be pushed are not", "list", harmless=([],)),
     Foreign("cpu-rt-period", _REALTIME, "number", harmless=(0,)),
     Foreign("cpu-rt-runtime", _REALTIME, "number", harmless=(0,)),
+    Foreign("min-api-version", "all API versions from 1.24 on are served"),
+    Foreign("firewall-backend", "the firewall rules are always those of nftables"),
+    Foreign("bridge-accept-fwmark", "other hosts reach only published ports", harmless=("",)),
+    Nri("nri-opts", "NRI plugins are not supported", "object"),
     Foreign("rootless", "shoald needs root", "switch", harmless=(False,)),
     Foreign("selinux-enabled", "containers get no SELinux labels", "switch", harmless=(False,)),
 )

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from daemon import version
-from daemon.config import configfile, defaults, gc
+from daemon.config import configfile, defaults, gc, replacedocker
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
 from daemon.config.parse import READERS, AddressPool, number, runtime_command
@@ -136,7 +136,12 @@ def load(argv: Sequence[str]) -> Config:
     with refusals.gathered():
         if both := sorted(set(settings) & set(flags)):
             raise InvalidArgument(f"given both as a flag and in {path}: {', '.join(both)}")
-    config = _read({**settings, **flags}, refusals)
+    settings |= flags
+    ignored: list[str] = []
+    if settings.get(replacedocker.KEY, path == DEFAULT_CONFIG_FILE and replacedocker.MARKER.exists()):
+        settings, ignored = replacedocker.underlay(settings | {replacedocker.KEY: True}, refusals)
+    config = _read(settings, refusals)
+    config = replace(config, without_effect=(*config.without_effect, *ignored))
     refusals.raise_all()
     return config
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -70,6 +71,49 @@ def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> Non
     assert "removed" in machine.run(SHOALD, "uninstall", "--purge")
     assert "shoal0" not in machine.run("ip", "link")
     assert machine.run("ls", "/var/lib/shoal") == ""
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(os.path.lexists("/var/lib/docker"), reason="the test's machine would inherit dockerd's data")
+def test_in_the_place_of_dockerd(machine: Machine) -> None:
+    machine.write("/var/lib/docker/engine-id", "dockerd's")
+    machine.write("/etc/docker/daemon.json", "{}")
+    assert "holds dockerd's data" in machine.ask(SHOALD, "install", "--replace-docker").stderr
+    machine.run("mv", "/var/lib/docker", "/var/lib/docker.old")
+    machine.write("/etc/docker/daemon.json", '{"iptables": false}')
+    assert "iptables" in machine.ask(SHOALD, "install", "--replace-docker").stderr
+    assert machine.ask("ls", "/etc/shoal/replace-docker").returncode != 0, "a refusal changes nothing"
+    machine.run("rm", "/etc/docker/daemon.json")
+    machine.run(SHOALD, "install", "--replace-docker")
+    run = ("docker", "run", "-d", "--stop-timeout=0", "busybox", "sh", "-c", "echo said | tee /f; sleep 1d")
+    first = machine.run(*run).strip()
+
+    settings = {"log-opts": {"max-size": "7m"}, "min-api-version": "1.24", "default-stop-timeout": 3, "data-root": "/d"}
+    machine.write("/etc/docker/daemon.json", json.dumps(settings))
+    machine.run("systemctl", "reset-failed", "docker")
+    machine.run("systemctl", "restart", "docker")
+    machine.run(SHOALD, "install")  # as after an upgrade
+    assert machine.run("systemctl", "is-active", "docker", "docker.socket") == "active\nactive\n"
+    second = json.loads(machine.run("docker", "inspect", machine.run("docker", "create", "busybox", "true").strip()))[0]
+    assert (second["HostConfig"]["LogConfig"]["Config"]["max-size"], second["Config"]["StopTimeout"]) == ("7m", 3)
+    assert " veth" in machine.run("ip", "link", "show", "master", "docker0")
+    pid = machine.run("docker", "inspect", "-f", "{{.State.Pid}}", first).strip()
+    assert re.search(rf"docker[/-]{first}", machine.run("cat", f"/proc/{pid}/cgroup"))
+    layer = machine.run("cat", f"/var/lib/docker/image/overlay2/layerdb/mounts/{first}/mount-id")
+    assert machine.run("cat", f"/var/lib/docker/overlay2/{layer}/diff/f") == "said\n"
+    shipper = ("docker", "run", "--rm", "-v", "/var/lib/docker/containers:/logs:ro", "busybox")
+    assert json.loads(machine.run(*shipper, "cat", f"/logs/{first}/{first}-json.log"))["log"] == "said\n"
+
+    machine.run("docker", "rm", "-f", first, second["Id"])
+    machine.run(SHOALD, "uninstall")
+    left = "ls -d /var/lib/docker /etc/shoal/replace-docker /etc/systemd/system/docker.s* /sys/class/net/docker0"
+    assert machine.ask("sh", "-c", left).stdout == ""
+    assert machine.run("cat", "/var/lib/docker.old/engine-id") == "dockerd's"
+    machine.run(SHOALD, "install", "--docker-socket")
+    own = machine.run(*run).strip()
+    assert "said" in machine.run(*shipper, "cat", f"/logs/{own}/{own}-json.log"), "also without --replace-docker"
+    assert "docker0" not in machine.run("ip", "link")
+    machine.run(SHOALD, "uninstall", "--purge")
 
 
 def test_wrong_settings_are_told_to_clients_at_once_and_a_repair_helps(machine: Machine) -> None:

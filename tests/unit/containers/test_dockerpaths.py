@@ -38,8 +38,15 @@ async def test_directories_of_dockerd(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.setattr(dockerpaths, "DATA", str(tmp_path / "docker"))
     monkeypatch.setattr(dockerpaths, "VOLUMES", str(tmp_path / "docker/volumes"))
     engine = DockerPaths(None, tmp_path / "shoal")
+    (tmp_path / "shoal/containers/one").mkdir(parents=True)
+    (tmp_path / "docker/containers").mkdir(parents=True)  # left by a bind of an earlier release
+    assert await engine.of(f"{tmp_path}/docker/containers") == tmp_path / "shoal/containers"
+    assert await engine.of(f"{tmp_path}/docker/containers/one") == tmp_path / "shoal/containers/one"
+    assert await engine.of(f"{tmp_path}/docker/containers/absent") is None
+    assert await engine.of(f"{tmp_path}/docker/containers/../../etc") is None
     assert await engine.of(f"{tmp_path}/docker/") == tmp_path / "shoal"
     assert await engine.of(f"{tmp_path}/docker/volumes") == tmp_path / "shoal/volumes"
     assert await engine.of(f"{tmp_path}/docker/other") is None
     (tmp_path / "docker/image").mkdir(parents=True)
     assert await engine.of(f"{tmp_path}/docker") is None, "a dockerd has its data there"
+    assert await engine.of(f"{tmp_path}/docker/containers") is None

@@ -1,5 +1,6 @@
-"""Binds of dockerd's own paths. Tools that steer an engine (Traefik, Portainer) mount its socket, some its volumes, and
-cAdvisor all its data. Where no other engine has these paths, they mean ours. Nothing is made on the host."""
+"""Binds of dockerd's own paths. Tools that steer an engine (Traefik, Portainer) mount its socket, some its volumes, log
+shippers its containers, and cAdvisor all its data. Where no other engine has these paths, they mean ours.
+Nothing is made on the host."""
 
 from __future__ import annotations
 
@@ -27,21 +28,26 @@ class DockerPaths:
 
     def __init__(self, socket: Path | None, data: Path) -> None:
         self._socket = socket
-        self._directories = {DATA: data, VOLUMES: data / "volumes"}
+        self._data = data
 
     def known(self, source: str) -> bool:
         """Whether the source of a bind means something of this engine. Blocking."""
         if source in SOCKETS:
             return not _answers(Path(source)) and _free(Path(source))
-        return source in self._directories and _free(Path(source))
+        if source == VOLUMES:
+            return _free(Path(source))
+        return has_no_files(Path(DATA)) and self._own(source).exists()
+
+    def _own(self, source: str) -> Path:
+        return self._data / Path(source).relative_to(DATA)
 
     async def of(self, source: str) -> Path | None:
         """What to mount for the source of a bind; None for a source that means itself. Raises InvalidArgument."""
         source = os.path.normpath(source)
         if not of_dockerd(source) or not await pathcalls.run(source, lambda: self.known(source)):
             return None
-        if source in self._directories:
-            return self._directories[source]
+        if source not in SOCKETS:
+            return self._own(source)
         if self._socket is None:
             raise InvalidArgument(f"bind of {source}: no engine answers there, and this one has no unix socket")
         await self.opened()
@@ -59,7 +65,24 @@ class DockerPaths:
 
 def of_dockerd(source: str) -> bool:
     """Whether the source of a bind is one of dockerd's own paths."""
-    return os.path.normpath(source) in (*SOCKETS, DATA, VOLUMES)
+    source = os.path.normpath(source)
+    return source in (*SOCKETS, DATA) or f"{source}/".startswith((f"{VOLUMES}/", f"{DATA}/containers/"))
+
+
+def has_no_files(directory: Path) -> bool:
+    """Whether it is missing, or holds only what binds have created. Blocking."""
+    try:
+        with os.scandir(directory) as entries:
+            return all(
+                entry.name in ("containers", "volumes")
+                and entry.is_dir(follow_symlinks=False)
+                and not os.listdir(entry)
+                for entry in entries
+            )
+    except FileNotFoundError:
+        return True
+    except OSError:
+        return False
 
 
 def _answers(path: Path) -> bool:

@@ -100,7 +100,7 @@ class Containers:
             api_socket=api_socket,
             plugins=plugins or Finder(),
         )
-        self._rootfs = rootfs = Rootfs(deps.layout, deps.disk)
+        self._rootfs = rootfs = Rootfs(deps.layout, deps.disk, docker_layout=deps.defaults.replace_docker)
         self._log_shipper = log_shipper = LogShipper(deps)
         sizes, logs = Sizes(deps), Logs(deps)
         populator = VolumePopulator(deps, rootfs)

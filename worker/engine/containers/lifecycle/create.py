@@ -69,6 +69,8 @@ class Creator:
         image = await self._image(options.image_id or body.image, options.platform, warnings)
         warnings += options.warnings
         config = merge_config(body, image.config if options.image_volumes else {**image.config, "Volumes": None})
+        if config.stop_timeout is msgspec.UNSET and self._deps.defaults.stop_timeout is not None:
+            config.stop_timeout = self._deps.defaults.stop_timeout
         if config.domainname and host.uts_mode == "host":
             warnings.append("Domainname is discarded: with the UTS mode host, the container has the host's names")
         endpoints = _endpoints(body, host)

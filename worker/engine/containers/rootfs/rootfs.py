@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import logging
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -25,7 +26,7 @@ from base.locks import KeyedLocks
 from base.offload import Pool
 from base.supervise import TaskOwner, to_its_end
 from worker.engine.containers.deps import Layout
-from worker.engine.containers.rootfs import initlayer
+from worker.engine.containers.rootfs import dockerlayout, initlayer
 from worker.engine.database import mirror
 from worker.engine.files.tree import remove_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
@@ -34,6 +35,8 @@ from worker.engine.syscalls import mounts
 DIRECTORY_MODE = 0o711
 """The container's root user passes through, and may be an unprivileged user of the host. The data root keeps all other
 users out."""
+log = logging.getLogger(__name__)
+
 RECLAIM_THREADS = 2
 MAX_BEHIND = 64
 """Number of roots waiting to be taken away. A client that removes more containers has to wait."""
@@ -42,8 +45,9 @@ MAX_BEHIND = 64
 class Rootfs:
     """Mounts and unmounts roots; the directories are made here, too."""
 
-    def __init__(self, layout: Layout, disk: Pool) -> None:
+    def __init__(self, layout: Layout, disk: Pool, *, docker_layout: bool = False) -> None:
         self._layout = layout
+        self._docker_layout = docker_layout
         self._disk = disk
         self._users: dict[str, int] = {}
         self._mounted: set[str] = set()
@@ -57,6 +61,16 @@ class Rootfs:
         """Make the init layers."""
         await self._disk.run(initlayer.make, self._layout.init)
         await self._disk.run(partial(initlayer.make, self._layout.init_of_steps, marked=False))
+        if self._docker_layout:
+            await self._disk.run(self._link_existing)
+
+    def _link_existing(self) -> None:
+        try:
+            dockerlayout.link_data_root(self._layout.data_root)
+            for upper in self._layout.containers.glob("*/upper"):
+                dockerlayout.link_container(upper.parent)
+        except OSError as error:  # a full disk must not keep the daemon from starting
+            log.warning("failed to create dockerd's paths for monitoring tools error=%s", error)
 
     async def create(self, container_id: str) -> None:
         """Make the directories of a new container."""
@@ -67,6 +81,8 @@ class Rootfs:
         os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `mirror.abandon`
         for path in (layout.upper(container_id), layout.work(container_id), layout.merged(container_id)):
             path.mkdir()
+        if self._docker_layout:
+            dockerlayout.link_container(layout.directory(container_id))
 
     async def abandoned(self, container_id: str) -> bool:
         """Whether the container's directory is marked as abandoned. `container_id` may be the beginning of an id."""
