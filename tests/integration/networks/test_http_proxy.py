@@ -75,6 +75,8 @@ class Node:
         self.proxy = HttpProxy(directory)
         self.session = session
         self.release = asyncio.Event()
+        self.peers: set[object] = set()
+        """The proxy's ends of its connections to the tasks."""
 
     async def apply(self, *services: OverlayService, **listeners: Any) -> str:
         """Returns the proxy's error."""
@@ -99,6 +101,7 @@ class Node:
             return (await response.json())["task"] if response.status == 200 else response.status
 
     async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
+        self.peers.add(request.transport.get_extra_info("peername"))
         if request.path == "/websocket":
             websocket = web.WebSocketResponse()
             await websocket.prepare(request)
@@ -278,6 +281,19 @@ def test_backends_follow_the_tasks(run: Run) -> None:
         await until(lambda: node.proxy.usage().services == {"shop": (14, 1)})
         await node.apply(service("shop", "shop.test", 2))
         assert await tasks(node) == {2}
+
+    run(test)
+
+
+def test_connections_to_a_new_task_are_reused(run: Run) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test"))
+        await node.apply(service("shop", "shop.test", 2))
+        async with aiohttp.ClientSession(headers={"Host": "shop.test"}) as session:
+            for _ in range(10):
+                async with session.get("http://127.0.0.1/") as response:
+                    assert (await response.json())["task"] == 2
+        assert len(node.peers) == 1
 
     run(test)
 

@@ -27,6 +27,8 @@ from worker.engine.syscalls import netns
 
 START_S = 60.0
 EXIT_S = 5.0
+_POOL = "pool-max-conn -1 pool-purge-delay 5s"
+"""The defaults. HAProxy 2.6.12 does not apply them to servers that are added at run time, and reuses no connection."""
 _SYSCTLS = {
     "ipv4/ip_local_port_range": "1024\t65535",  # all connections to a task have the same source address
     "ipv4/tcp_tw_reuse": "1",
@@ -208,7 +210,7 @@ class HaproxyProcess:
     async def _enable_servers(self, servers: Mapping[tuple[str, str], str]) -> None:
         for key, target in servers.items():
             if key not in self._servers:
-                await self.api.change(f"add server {'/'.join(key)} {target}", "New server registered")
+                await self.api.change(f"add server {'/'.join(key)} {target} {_POOL}", "New server registered")
                 self._servers[key] = False
             if not self._servers[key]:
                 await self.api.change(f"enable server {'/'.join(key)}")
