@@ -133,15 +133,15 @@ def memory_of_pull(lab: Lab, tar: Path) -> dict[str, float]:
             docker(lab, "rmi", IMAGE)
         lab.stop("m1")
         lab.start("m1")
-        idle = _memory(lab, "VmRSS")
+        idle = resident_mb(lab, "VmRSS")
         docker(lab, *command)
-        found[what] = round(_memory(lab, "VmHWM") - idle, 1)
+        found[what] = round(resident_mb(lab, "VmHWM") - idle, 1)
     docker(lab, "rmi", IMAGE)
     return found
 
 
-def _memory(lab: Lab, field: str) -> float:
-    daemon = lab.host("m1").daemon
+def resident_mb(lab: Lab, field: str, host: str = "m1") -> float:
+    daemon = lab.host(host).daemon
     assert daemon is not None, "the engine runs"
     lines = Path(f"/proc/{daemon.pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(field)) * 1024 / 1e6

@@ -59,6 +59,11 @@ def main() -> int:
     registry = commands.add_parser("registry", help="pull, push, a build from a cache, two platforms: by a registry")
     registry.add_argument("--turns", type=int, default=4, help="of each engine (default 4)")
     registry.add_argument("--size", type=int, default=200, help="megabytes of the image (default 200)")
+    distribution = commands.add_parser("distribution", help="an image reaches four nodes, beside push and pull")
+    distribution.add_argument("--turns", type=int, default=3, help="of each way (default 3)")
+    distribution.add_argument("--size", type=int, default=200, help="megabytes of the image (default 200)")
+    distribution.add_argument("--rate", type=int, default=100, help="Mbit/s that a host sends (default 100; 0: skip)")
+    distribution.add_argument("--memory", type=int, default=2000, help="megabytes of the large layer (default 2000)")
     commits = commands.add_parser("commits", help="commits per second of three managers, beside etcd 3.4")
     commits.add_argument("--seconds", type=float, default=8, help="each figure (default 8)")
     commits.add_argument("--idle", type=float, default=20, help="seconds of watching idle managers (default 20)")
@@ -72,6 +77,7 @@ def main() -> int:
     from benchmarks import builds as builds_benchmark
     from benchmarks import commits as commits_benchmark
     from benchmarks import deploy as deploy_benchmark
+    from benchmarks import distribution as distribution_benchmark
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
     from benchmarks import images as images_benchmark
@@ -92,6 +98,10 @@ def main() -> int:
             builds_benchmark.run(turns=arguments.turns, size_mb=arguments.size)
         elif arguments.what == "registry":
             registry_benchmark.run(turns=arguments.turns, size_mb=arguments.size)
+        elif arguments.what == "distribution":
+            distribution_benchmark.run(
+                turns=arguments.turns, size_mb=arguments.size, rate_mbit=arguments.rate, large_mb=arguments.memory
+            )
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":

@@ -26,8 +26,9 @@ from manager.images import placement
 from manager.spec.peers import address_of
 from manager.store.store import Store
 
-FAN_OUT: Final = 4
-"""Nodes that download an image at the same time form a tree, in which each node serves at most so many others."""
+CHAIN_LENGTH: Final = 8
+"""Nodes that download an image at the same time form a chain, so that each sends it only once. Beyond this length,
+a further chain branches off each of these nodes, which keeps the way to the last node short."""
 REMEMBERED_NS: Final = 600 * NS
 
 
@@ -54,10 +55,9 @@ class ImageDirectory:
         earlier = [node_id for node_id in self._begin(image, peer.node_id) if node_id in nodes]
         keepers, runners = placement.keepers_of(view, image), placement.runners(view, image)
         managers = [node.id for node in nodes.values() if node.role == "manager"]
-        tree = [*keepers[:1], *earlier]
-        parent = [tree[(len(tree) - 1) // FAN_OUT]] if tree and image.id else []
+        parent = [earlier[-1 if len(earlier) < CHAIN_LENGTH else -CHAIN_LENGTH]] if earlier and image.id else []
         # Any node may have the last copy of a pinned image. An image of a registry is not worth asking them all.
-        order = [*parent, *keepers, *runners, *earlier, *(managers if image.reference else nodes)]
+        order = [*parent, *keepers, *runners, *reversed(earlier), *(managers if image.reference else nodes)]
         trusted = {*managers, *(runners if "@" not in image.reference else ())}
         sources = [
             ImageSource(address=address_of(node), hostname=hostname(node), trusted=node.id in trusted)

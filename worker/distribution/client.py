@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 SILENCE_S = 15.0
 """A transfer fails when the other node has sent nothing for this long."""
-STAGGER_S: Final = 0.3
+STAGGER_S: Final = 1.0
 """The next node is asked when none has answered within this time, so a dead node delays a task only by that."""
 FAILURES_SHOWN: Final = 3
 

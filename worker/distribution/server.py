@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
+from io import FileIO
 from typing import TYPE_CHECKING, Final
 
-from api.errors import NotFound
+from api.errors import NotFound, Unavailable
 from api.rpc.swarm_methods import IMAGES_ACCESS
 from api.types.imagetransfer import (
     BlobStatus,
@@ -21,6 +21,7 @@ from worker.distribution.downloads import Download, Downloads
 from worker.distribution.link import Leader
 from worker.distribution.verify import digest_of
 from worker.engine.files import limits
+from worker.engine.images.blobs import BlobWriter
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 
@@ -31,6 +32,8 @@ REQUEST_S: Final = 15.0
 POLL_S: Final = 0.02
 PENDING_S: Final = 2.0
 """The period of signs of life to a node that waits for a blob."""
+STALLED_S: Final = 30.0
+"""The other node has given up by then."""
 DESCRIPTION_S: Final = 1.0
 """How long a request waits for a download that has just begun."""
 GRANT_S: Final = 10.0
@@ -55,8 +58,7 @@ class ImageServer:
         if not request.blob:
             await stream.send(description)
         elif any(layer.digest == request.blob for layer in description.layers):
-            await self._await_blob(stream, request.blob, download)
-            await self._send_blob(stream, request.blob)
+            await self._send_blob(stream, request.blob, await self._await_blob(stream, request.blob, download))
         else:
             raise NotFound(f"the image has no layer {request.blob} here")
 
@@ -105,23 +107,38 @@ class ImageServer:
         blobs = index.documents.get(str(name), ())[:2]
         return [await self._store.disk.run(self._store.blobs.read, blob) for blob in blobs]
 
-    async def _await_blob(self, stream: PeerStream, blob: str, download: Download | None) -> None:
-        loop = asyncio.get_running_loop()
+    async def _await_blob(self, stream: PeerStream, blob: str, download: Download | None) -> BlobWriter | None:
+        """Wait until the blob is here or has begun to arrive. Returns its writer in the second case."""
+        loop, blobs = asyncio.get_running_loop(), self._store.blobs
         next_status = loop.time() + PENDING_S
-        while download is not None and not download.ended and not self._store.blobs.has(blob):
+        while download is not None and not download.ended and not blobs.has(blob):
+            if blob in blobs.downloading:
+                return blobs.downloading[blob]
             if loop.time() >= next_status:
                 await stream.send(BlobStatus(pending=True))
                 next_status = loop.time() + PENDING_S
             await asyncio.sleep(POLL_S)
+        return None
 
-    async def _send_blob(self, stream: PeerStream, blob: str) -> None:
-        disk = self._store.disk
+    async def _send_blob(self, stream: PeerStream, blob: str, writer: BlobWriter | None) -> None:
+        """A blob that is still arriving is passed on unverified: the other node verifies it as this one does."""
+        disk, loop = self._store.disk, asyncio.get_running_loop()
         try:
-            with await disk.run(self._store.blobs.path(blob).open, "rb", 0) as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_SEQUENTIAL)
+            partial = await disk.run(writer.open_partial) if writer is not None else None
+            with partial or await disk.run(FileIO, self._store.blobs.path(blob)) as file:
                 await stream.send(BlobStatus())
-                while data := await disk.run(file.read, limits.CHUNK):
-                    await stream.write(data)
+                last_data = loop.time()
+                while True:
+                    complete = writer is None or writer.closed
+                    if data := await disk.run(file.read, limits.CHUNK):
+                        await stream.write(data)
+                        last_data = loop.time()
+                    elif complete:
+                        break
+                    elif loop.time() - last_data > STALLED_S:
+                        raise Unavailable(f"its own download of layer {blob} has stalled")
+                    else:
+                        await asyncio.sleep(POLL_S)
         except OSError as error:
             raise NotFound(f"it cannot read layer {blob}: {error.strerror}") from None
         await stream.end()

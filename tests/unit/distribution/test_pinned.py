@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -21,6 +22,7 @@ from api.types.imagetransfer import (
     WantedImage,
 )
 from api.types.peers import PeerAddress
+from base.supervise import alongside
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, digest_of, files
 from worker.distribution import client
@@ -43,9 +45,9 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
     """The blobs that nodes have sent: the sender's name, and the digest."""
     found, send = [], ImageServer._send_blob
 
-    async def recorded(self: Any, stream: Any, blob: str) -> None:
+    async def recorded(self: Any, stream: Any, blob: str, writer: Any) -> None:
         found.append((self._leader.name, blob))
-        await send(self, stream, blob)
+        await send(self, stream, blob, writer)
 
     monkeypatch.setattr(ImageServer, "_send_blob", recorded)
     return found
@@ -73,7 +75,41 @@ async def test_many_nodes_fetch_from_each_other(cluster: Cluster, sent: list[tup
     pin = await m1.build("app", V1)
     cluster.deploy("app", pin, *workers)
     assert set(await asyncio.gather(*(each.source.pinned("app", pin) for each in workers))) == {V1.id}
-    assert len({sender for sender, _ in sent}) > 1
+    assert len({sender for sender, _ in sent}) > 2
+
+
+@pytest.mark.parametrize("rest", [BASE[2 << 20 :], bytes(len(BASE) - (2 << 20)), b""], ids=["right", "corrupt", "cut"])
+async def test_a_layer_is_passed_on_while_it_arrives(cluster: Cluster, rest: bytes) -> None:
+    m1, w1, w2 = await cluster.add("m1", "w1", "w2")
+    image, passed_on = TestImage([BASE]), asyncio.Event()
+    pin = await m1.build("app", image)
+
+    async def serve(stream: Any) -> None:
+        if not (await stream.receive(ImageRequest)).blob:
+            layers = [LayerBlob(digest=digest_of(BASE), size=len(BASE))]
+            await stream.send(ImageDescription(config=image.config, layers=layers))
+            return
+        await stream.send(BlobStatus())
+        if stream.peer.node_id == "w1":
+            await stream.write(BASE[: 2 << 20])
+            await passed_on.wait()
+        await stream.write(rest if stream.peer.node_id == "w1" else BASE)
+        await stream.end()
+
+    m1.peers.serve(IMAGES_SERVICE, serve)
+    cluster.deploy("app", pin, w1, w2)
+    async with asyncio.timeout(20), AsyncExitStack() as stack:
+        fetches = []
+        for member in (w1, w2):
+            fetches.append(await stack.enter_async_context(alongside(member.source.pinned("app", pin))))
+            while sum(writer.size for writer in member.store.blobs.downloading.values()) < 1 << 20:
+                await asyncio.sleep(0.01)
+        passed_on.set()
+        results = await asyncio.gather(*fetches, return_exceptions=True)
+    assert results[1] == image.id
+    assert await w2.files() == await m1.files()
+    if rest == BASE[2 << 20 :]:
+        assert results[0] == image.id
 
 
 async def damage(fault: str, member: Member, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,7 +33,7 @@ async def owner() -> AsyncIterator[TaskOwner]:
 async def test_files_are_there_before_the_blob_is_whole(host: Host, owner: TaskOwner) -> None:
     with host.store.blobs.writer() as writer:
         unpacking = owner.spawn(
-            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(LAYER)), name="unpack"
+            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), digest_of(LAYER)), name="unpack"
         )
         writer.write(BLOB[:HALF])
 
@@ -55,7 +55,9 @@ async def test_files_are_there_before_the_blob_is_whole(host: Host, owner: TaskO
 async def test_nothing_is_left_of_a_blob_that_does_not_come(host: Host, owner: TaskOwner, end: str) -> None:
     with host.store.blobs.writer() as writer:
         wanted = digest_of(b"another layer" if end == "wrong" else LAYER)
-        unpacking = owner.spawn(host.store.unpacker.prepare_arriving(writer.arriving(), wanted), name="unpack")
+        unpacking = owner.spawn(
+            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), wanted), name="unpack"
+        )
         writer.write(BLOB[:HALF])
         if end == "restart":
             writer.restart()
@@ -75,7 +77,9 @@ async def test_nothing_is_left_of_a_blob_that_does_not_come(host: Host, owner: T
 async def test_slow_arrivals_take_no_more_threads_than_set(host: Host, owner: TaskOwner) -> None:
     writers = [host.store.blobs.writer() for _ in range(limits.ARRIVING_PARALLEL + 1)]
     tasks = [
-        owner.spawn(host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(LAYER)), name="unpack")
+        owner.spawn(
+            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), digest_of(LAYER)), name="unpack"
+        )
         for writer in writers
     ]
     assert await tasks[-1] is None

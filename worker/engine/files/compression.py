@@ -41,7 +41,7 @@ _ERRORS: tuple[type[Exception], ...] = (
 
 def open_plain(file: BufferedReader) -> Readable:
     """The uncompressed content of a file, compressed or not."""
-    kind = _kind(file.peek(6))
+    kind = compression_of(file)
     if kind == "gzip":
         return cast(Readable, cast(Any, igzip).open(file, "rb"))
     if kind == "zstd":
@@ -52,6 +52,11 @@ def open_plain(file: BufferedReader) -> Readable:
     if kind == "xz":
         return lzma.LZMAFile(file)
     return file
+
+
+def compression_of(file: BufferedReader) -> str:
+    """As `format_of`, for an open file. Nothing is consumed."""
+    return _kind(file.peek(6))
 
 
 def format_of(path: Path) -> str:

@@ -11,7 +11,7 @@ import hashlib
 import os
 import secrets
 import threading
-from io import BufferedWriter
+from io import BufferedWriter, FileIO
 from pathlib import Path
 from types import TracebackType
 
@@ -59,6 +59,19 @@ class BlobWriter:
             self._open()
             self._arriving = GrowingFile(self._path)
             return self._arriving
+
+    def open_partial(self) -> FileIO | None:
+        """The bytes so far and all that follow, unverified. None once the writer is closed."""
+        with self._lock:
+            if self._closed:
+                return None
+            self._open()
+            return FileIO(self._path)
+
+    @property
+    def closed(self) -> bool:
+        """The file grows no more."""
+        return self._closed
 
     def write(self, data: bytes, /) -> int:
         """Append."""
@@ -138,6 +151,8 @@ class BlobStore:
     def __init__(self, root: Path) -> None:
         self._directory = root / "sha256"
         self.temporary = root / "tmp"
+        self.downloading: dict[str, BlobWriter] = {}
+        """The writers of running downloads, by the expected digest. Changed on the event loop only."""
 
     def prepare(self) -> None:
         """Make the directories; remove blobs half-written before a crash."""

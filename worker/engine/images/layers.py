@@ -20,7 +20,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from worker.engine.files import limits
-from worker.engine.files.compression import LayerReader, format_of
+from worker.engine.files.compression import LayerReader, compression_of, format_of
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.tree import remove_tree
@@ -112,12 +112,13 @@ class LayerStore:
         with open(blob, "rb") as file:
             return self._unpack(file, known, expected, stop, progress)
 
-    def unpack_arriving(self, blob: GrowingFile, expected: str, stop: threading.Event) -> Unpacked:
-        """Unpack a blob while it is written. Raises the errors of `unpack`, and Cancelled if the blob will not be
-        whole."""
+    def unpack_arriving(self, blob: GrowingFile, digest: str, expected: str, stop: threading.Event) -> Unpacked:
+        """Unpack a blob while it is written. The result counts only once the writer has verified `digest`. Raises the
+        errors of `unpack`, and Cancelled if the blob will not be whole."""
         file: io.BufferedReader = io.BufferedReader(blob, limits.CHUNK)
         with file:
-            return self._unpack(file, "", expected, stop, None)
+            known = "" if compression_of(file) else digest
+            return self._unpack(file, known, expected, stop, None)
 
     def _unpack(
         self,
@@ -140,7 +141,9 @@ class LayerStore:
             finally:
                 os.close(root)
             diff_id = known or reader.finish()
-            tar_size = os.fstat(file.fileno()).st_size if known else reader.size
+            while known and file.read(limits.CHUNK):  # the padding after the archive's end
+                pass
+            tar_size = file.tell() if known else reader.size
             if expected and diff_id != expected:
                 raise InvalidArgument(f"layer has diff id {diff_id}, but the image's configuration says {expected}")
         except BaseException:

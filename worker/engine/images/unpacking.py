@@ -121,7 +121,7 @@ class Unpacker:
         unpacking = self._unpackers.run(self._layers.unpack, self._blobs.path(blob), diff_id, stop, report)
         return await self._made(unpacking, stop.set, blob)
 
-    async def prepare_arriving(self, arriving: GrowingFile, diff_id: str) -> Unpacked | None:
+    async def prepare_arriving(self, arriving: GrowingFile, digest: str, diff_id: str) -> Unpacked | None:
         """The content of a blob that is still written, for `unpack` or `discard`.
 
         None if too many blobs are unpacked in this way, or after a failure: the whole blob will show the reason.
@@ -138,7 +138,7 @@ class Unpacker:
         self._following += 1
         try:
             return await self._made(
-                self._followers.run(self._layers.unpack_arriving, arriving, diff_id, stop), halt, diff_id
+                self._followers.run(self._layers.unpack_arriving, arriving, digest, diff_id, stop), halt, diff_id
             )
         except (ShoalError, OSError):
             return None

@@ -169,11 +169,12 @@ class _Transfer:
 
     async def _fetch(self, layer: Descriptor, diff_id: str) -> None:
         disk = self._store.disk
-        writer = self._store.blobs.writer()
+        writer = self._store.blobs.downloading[layer.digest] = self._store.blobs.writer()
         try:
             await disk.run(writer.expect, layer.size)
             if diff_id and layer.size >= limits.ARRIVING_MIN:
-                unpacking = self._store.unpacker.prepare_arriving(await disk.run(writer.arriving), diff_id)
+                arriving = await disk.run(writer.arriving)
+                unpacking = self._store.unpacker.prepare_arriving(arriving, layer.digest, diff_id)
                 self._early[layer.digest] = self.group.create_task(unpacking, name=f"follow {_key(layer)}")
             await self._content_store.retried(lambda: self._receive(layer, writer))
             self._report(state("Verifying Checksum", _key(layer)))
@@ -181,6 +182,7 @@ class _Transfer:
         except InvalidArgument as error:
             raise Upstream(error.message) from error
         finally:
+            self._store.blobs.downloading.pop(layer.digest, None)
             await disk.run(writer.close)
 
     async def _receive(self, layer: Descriptor, writer: BlobWriter) -> None:
