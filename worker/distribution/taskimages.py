@@ -22,6 +22,7 @@ from worker.distribution.downloads import Download, Downloads
 from worker.distribution.link import SwarmLink
 from worker.distribution.verify import check_description
 from worker.engine.images import reference as references
+from worker.engine.images.layers import chain_ids
 from worker.engine.images.model import no_such_image
 from worker.engine.images.platforms import HOST, suited
 from worker.engine.images.progress import Report, silent
@@ -123,8 +124,16 @@ class TaskImageSource:
                 layers = [LayerBlob(digest=layer.digest, size=layer.size) for layer in found.manifest.layers]
                 download.description = ImageDescription(config=found.config, layers=layers)
                 with suppress(ShoalError):
-                    await (await self._locate(download, DETOUR_S)).run(ingestion, DETOUR_S)
+                    fetch = await self._locate(download, DETOUR_S)
+                    await fetch.run(ingestion, DETOUR_S, partial(self._require_blobs, found))
             yield
+
+    def _require_blobs(self, found: ResolvedImage, source: ImageSource, description: ImageDescription) -> None:
+        """The node that built and pushed an image has its layers uncompressed, under other digests."""
+        there, chains = {layer.digest for layer in description.layers}, chain_ids(found.image.rootfs.diff_ids)
+        for layer, chain in zip(found.manifest.layers, chains, strict=True):
+            if layer.digest not in there and chain not in self._store.index.layers:
+                raise NotFound(f"it does not have the blob {layer.digest}")
 
     async def pull_missing(self, reference: str, auth: AuthConfig | None) -> None:
         """A registry that refuses the image is believed. One that is down or silent is replaced by other nodes."""

@@ -48,6 +48,19 @@ async def test_ten_nodes_download_each_layer_from_the_registry_once(cluster: Clu
     assert downloads(registry) == [1, 1]
 
 
+async def test_the_node_that_pushed_an_image_causes_no_failed_transfer(
+    cluster: Cluster, registry: RegistryServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    m1, *workers = await cluster.add("m1", "w1", "w2", "w3")
+    name = publish(registry, "tag")
+    await m1.build(name, IMAGE)
+    await m1.registries.pull(name)  # as after a push, it has the digest and keeps its uncompressed layers
+    cluster.deploy(name, None, *workers)
+    await asyncio.gather(*(each.source.pull_missing(name, None) for each in workers))
+    assert downloads(registry) == [1, 1]
+    assert "failed to fetch" not in caplog.text
+
+
 async def test_the_registry_provides_what_a_node_sends_corrupted(cluster: Cluster, registry: RegistryServer) -> None:
     m1, w1 = await cluster.add("m1", "w1")
     name = publish(registry, "tag")
