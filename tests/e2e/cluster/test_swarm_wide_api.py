@@ -161,6 +161,7 @@ def without(marker: bytes, part: str) -> Callable[[dict[str, Any]], bool]:
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(300)
 def test_the_setting_and_the_authorization_plugins_of_both_nodes() -> None:
     def manager_allows(question: dict[str, Any]) -> bool:
         return without(b"uptime", "RequestBody")(question) and without(b"hidden", "ResponseBody")(question)

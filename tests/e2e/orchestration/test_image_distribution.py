@@ -82,6 +82,7 @@ def test_a_name_that_lives_in_a_registry_is_not_pinned(swarm_lab: Lab) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(300)
 def test_a_task_moves_after_the_building_node_is_killed() -> None:
     with running(f"{RUN}-build", managers=3, workers=1) as lab:
         swarm.form(lab)
@@ -118,6 +119,7 @@ def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(300)
 def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
     with running(f"{RUN}-gc", managers=1, workers=1, daemon_args=["--image-gc-max-age=1s"]) as lab:
         swarm.form(lab)
@@ -136,6 +138,7 @@ def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(300)
 def test_a_swarm_with_nodes_of_the_last_release(tmp_path: Path) -> None:
     old = unpack(RELEASES[0], tmp_path)
     with running(f"{RUN}-mixed", managers=2, workers=1) as lab:
