@@ -21,6 +21,7 @@ from manager.controlapi.lookup import hostname
 from manager.images import pins, placement
 from manager.spec.peers import address_of, has_peer_channel
 from worker.distribution import local as local_images
+from worker.engine.images.platforms import HOST
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.registries import Registries
@@ -56,7 +57,8 @@ class ImagePins:
         login = auth or (before.registry_auth if before is not None else "")
         if pin.name and name is not None and not local and await self._in_registry(name, login):
             warning = f"image {image} is in a registry, so tasks run the registry's image and not the local build. "
-            return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"]
+            differs = pin != current and await self._differs(name, login, pin)
+            return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"] if differs else []
         old = [node for node in self._nodes() if not has_peer_channel(node) and node.id != own_id]
         managers = [node for node in old if node.manager_status is not None]
         if managers and current is None:
@@ -76,6 +78,15 @@ class ImagePins:
                 return await self._registries.puller.exists(name, decode_auth(auth))
         except TimeoutError:
             return False
+
+    async def _differs(self, name: Reference, auth: str, build: PinnedImage) -> bool:
+        """Whether the registry's image is known to be another one. A loaded image is often the registry's own."""
+        try:
+            async with asyncio.timeout(REGISTRY_S):
+                config, _ = await self._registries.puller.look(name, decode_auth(auth), HOST)
+        except (ShoalError, TimeoutError):
+            return False
+        return config != self._store.index.configs.get(build.id)
 
     def _nodes(self) -> list[Node]:
         manager = self._member.manager
