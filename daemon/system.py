@@ -158,7 +158,7 @@ class System:
             product_license=f"Shoal {VERSION}",  # the only product name that `docker info` prints
             security_options=[
                 *(["name=apparmor"] if self._host.apparmor_default else []),
-                "name=seccomp,profile=builtin",
+                f"name=seccomp,profile={_profile_name(self._config.containers.seccomp)}",
                 *(["name=userns"] if self._config.ids.uids else []),
             ],
             runtimes={self._config.runtime: {"path": self._config.runtime}}
@@ -208,6 +208,10 @@ class System:
             generic_resources=offered,
             service_options=self._config.allow_service_options,
         )
+
+
+def _profile_name(seccomp: str) -> str:
+    return {"": "builtin", "unconfined": "unconfined"}.get(seccomp, "custom")
 
 
 def _reload_attributes(config: Config) -> dict[str, str]:

@@ -66,6 +66,9 @@ def screen(request: web.Request) -> tuple[int, int]:
     height, width = integer(request, "h"), integer(request, "w")
     if height is None or width is None or height < 0 or width < 0:
         raise InvalidArgument("h and w: the height and width in characters are needed")
+    for name, value in (("height", height), ("width", width)):
+        if value >= 1 << 32:
+            raise InvalidArgument(f'invalid resize {name} "{value}": value out of range')
     return height, width
 
 

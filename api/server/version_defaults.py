@@ -6,8 +6,6 @@ neither a start nor an inspection needs to know the client's version.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
@@ -17,11 +15,10 @@ from api.types.mount import Mount
 from api.types.network import OPTION_IPV4, OPTION_IPV6, NetworkCreate
 from api.types.since import Version
 from api.types.swarm import BindOptions
+from api.wire.networkcheck import enabled
 
 _OUTER = ("memory", "memory_swap", "cpu_shares", "cpuset_cpus")
 """Limits that clients of API 1.24 may name outside of `HostConfig`."""
-RUNTIME = "crun"
-"""Shown as the runtime of a container without a named runtime."""
 _OLD_MAC = "The container-wide MacAddress field is now deprecated. It should be specified in EndpointsConfig instead."
 _OTHER_DRIVER = (
     "WARNING: the container-wide volume-driver configuration is ignored for volumes specified via 'mount'. Use "
@@ -83,7 +80,6 @@ def _of_today(host: HostConfig) -> HostConfig:
         host,
         network_mode="bridge" if host.network_mode in ("", "default") else host.network_mode,
         restart_policy=restart if restart.name else msgspec.structs.replace(restart, name="no"),
-        runtime=host.runtime or RUNTIME,
         oom_kill_disable=bool(host.oom_kill_disable),
         pids_limit=host.pids_limit if (host.pids_limit or 0) > 0 else None,
     )
@@ -100,17 +96,9 @@ def settle_update(body: UpdateBody, version: Version) -> UpdateBody:
 def settle_network(body: NetworkCreate) -> NetworkCreate:
     """The families of addresses, named by a field or by an option of the driver. Raises InvalidArgument."""
     options = body.options or {}
-    ipv4 = _enabled(body.enable_ipv4, options, OPTION_IPV4, default=True)
-    ipv6 = _enabled(body.enable_ipv6, options, OPTION_IPV6, default=False)
+    ipv4 = enabled(body.enable_ipv4, options, OPTION_IPV4)
+    ipv6 = enabled(body.enable_ipv6, options, OPTION_IPV6)
     return msgspec.structs.replace(body, enable_ipv4=ipv4, enable_ipv6=ipv6)
-
-
-def _enabled(field: bool | None, options: Mapping[str, str], name: str, *, default: bool) -> bool:
-    if field is not None or name not in options:
-        return default if field is None else field
-    if options[name].lower() not in ("0", "1", "f", "t", "false", "true"):
-        raise InvalidArgument(f'driver-opt "{name}" is not a valid bool')
-    return options[name].lower() in ("1", "t", "true")
 
 
 def endpoint(settings: EndpointSettings | None, version: Version) -> EndpointSettings:

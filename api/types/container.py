@@ -13,7 +13,7 @@ import msgspec
 from api.types.base import Api
 from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.mount import Mount
-from api.types.since import TERSE, since, until
+from api.types.since import HIDDEN, TERSE, since, until
 
 DEFAULT_SHM_BYTES = 64 * 1024 * 1024
 
@@ -421,3 +421,5 @@ class ContainerInspect(Api, kw_only=True):
     mounts: list[MountPoint]
     config: ContainerConfig
     network_settings: NetworkSettings
+    default_runtime: Annotated[str, HIDDEN] = ""
+    """Shown from API 1.25 on for a container that names no runtime."""

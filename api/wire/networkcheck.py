@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 
 from api.errors import Forbidden, InvalidArgument
@@ -10,6 +10,15 @@ from api.types.network import IPAM, IPAMConfig
 
 NEED_IPV4 = "EnableIPv4: only bridges can be without IPv4"
 Interface = IPv4Interface | IPv6Interface
+
+
+def enabled(field: bool | None, options: Mapping[str, str], name: str) -> bool | None:
+    """`EnableIPv4` or `EnableIPv6`, or else the driver's option for it; None without both. Raises InvalidArgument."""
+    if field is not None or name not in options:
+        return field
+    if options[name].lower() not in ("0", "1", "f", "t", "false", "true"):
+        raise InvalidArgument(f'driver-opt "{name}" is not a valid bool')
+    return options[name].lower() in ("1", "t", "true")
 
 
 def check_name(name: str) -> None:

@@ -10,12 +10,13 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from api.errors import InvalidArgument
-from api.types.container import DeviceMapping, HostConfig
+from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
 from api.wire import runchecks
 from base.text import size
 
 PREFIX: Final = "shoal.run."
+_CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=\w[\w.:-]*", re.ASCII)
 
 
 def wanted(labels: Mapping[str, str]) -> dict[str, str]:
@@ -36,6 +37,13 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
         if isinstance(value, list):
             value = [*(getattr(host, field) or []), *value]
         setattr(host, field, value)
+    if names := cdi_devices(labels):
+        host.device_requests = [DeviceRequest(driver="cdi", device_ids=names)]
+
+
+def cdi_devices(labels: Mapping[str, str]) -> list[str]:
+    """Devices that are named as in `nvidia.com/gpu=all`."""
+    return [each for each in _list(wanted(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
 
 
 def check(spec: ServiceSpec) -> None:
@@ -67,12 +75,14 @@ def _list(text: str) -> list[str]:
 def _devices(text: str) -> list[DeviceMapping]:
     found = []
     for each in _list(text):
+        if _CDI_NAME.fullmatch(each):
+            continue
         source, _, rest = each.partition(":")
         target, _, rights = rest.partition(":")
         if not target.startswith("/"):
             target, rights = source, rights or target
         if not source.startswith("/") or not re.fullmatch("[rwm]{0,3}", rights):
-            raise ValueError("no device: /dev/ttyUSB0, /dev/sda:/dev/xvda or /dev/sda:/dev/xvda:r")
+            raise ValueError("no device: /dev/ttyUSB0, /dev/sda:/dev/xvda, /dev/sda:/dev/xvda:r or nvidia.com/gpu=all")
         found.append(DeviceMapping(path_on_host=source, path_in_container=target, cgroup_permissions=rights or "rwm"))
     return found
 

@@ -23,7 +23,7 @@ def take(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
     for key, reader in _READERS.items():
         refusals.read(settings, key, reader)
     given = {field: settings.pop(key) for key, field in _FIELDS.items() if key in settings}
-    return Defaults(**given, runtimes=frozenset(settings["runtimes"]))
+    return Defaults(**given, program=str(settings.get("runtime", "crun")), runtimes=frozenset(settings["runtimes"]))
 
 
 def _ulimits(given: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
@@ -104,7 +104,7 @@ _READERS: Mapping[str, Callable[[Any], Any]] = {
     "default-ipc-mode": _one_of("default-ipc-mode", "private", "shareable"),
     "default-cgroupns-mode": _one_of("default-cgroupns-mode", "private", "host"),
     "seccomp-profile": _profile,
-    "cdi-spec-dirs": lambda given: tuple(map(str, given)),
+    "cdi-spec-dirs": lambda given: tuple(str(each) for each in given if each),
 }
 _FIELDS = {
     "default-ulimits": "ulimits",

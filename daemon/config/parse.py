@@ -67,7 +67,7 @@ def _path(text: Any) -> Path:
 
 def _hosts(given: list[Any]) -> tuple[str, ...]:
     """As for dockerd, an address without a scheme is one for TCP."""
-    found = tuple(host if "://" in host else f"tcp://{host}" for host in map(str, given))
+    found = tuple(dict.fromkeys(host if "://" in host else f"tcp://{host}" for host in map(str, given)))
     for host in found:
         split_host(host)
     return found

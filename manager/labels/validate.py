@@ -56,6 +56,8 @@ def needed(labels: Mapping[str, str]) -> Need:
     ]
     if any(each.completed for each in dependson.dependencies(labels)):
         found.append(Need(3, f"label {dependson.AFTER} with :{dependson.COMPLETED}"))
+    if runoptions.cdi_devices(labels):
+        found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
     return max(found, default=Need())
 
 

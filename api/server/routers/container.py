@@ -190,6 +190,8 @@ def routes(backend: ContainerBackend) -> list[Route]:
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         found = await backend.inspect(_name(request), flag(request, "size"))
+        if version_of(request) >= (1, 25) and not found.host_config.runtime:
+            found.host_config = msgspec.structs.replace(found.host_config, runtime=found.default_runtime)
         if request[VERSION] is not None and version_of(request) >= (1, 45):
             networks = found.network_settings.networks  # its endpoints are shared with other answers
             for name, endpoint in networks.items():

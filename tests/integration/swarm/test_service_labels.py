@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,8 +16,11 @@ WAIT_S = 30.0
 
 
 @pytest.fixture(scope="module")
-def api() -> Iterator[Api]:
-    with running("--allow-service-options") as found:
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+    specs = tmp_path_factory.mktemp("cdi")
+    device = {"name": "0", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu0", "hostPath": "/dev/zero"}]}}
+    (specs / "acme.json").write_text(json.dumps({"cdiVersion": "0.5.0", "kind": "acme.org/gpu", "devices": [device]}))
+    with running("--allow-service-options", "--cdi-spec-dir", str(specs)) as found:
         found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         yield found.at("1.44")
 
@@ -27,7 +31,11 @@ def tasks(api: Api, service: str, state: str) -> list[dict[str, Any]]:
 
 
 def test_a_service_has_devices_and_the_like(api: Api) -> None:
-    labels = {"shoal.run.devices": "/dev/full:/dev/xfull", "shoal.run.shm-size": "128m", "shoal.run.pid": "host"}
+    labels = {
+        "shoal.run.devices": "/dev/full:/dev/xfull,acme.org/gpu=0",
+        "shoal.run.shm-size": "128m",
+        "shoal.run.pid": "host",
+    }
     spec = {"Name": "options", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
     spec["TaskTemplate"]["ContainerSpec"]["Args"] = ["sleep", "1000"]  # type: ignore[index]
     api.ok("POST", "/services/create", spec)
@@ -35,7 +43,20 @@ def test_a_service_has_devices_and_the_like(api: Api) -> None:
     host = api.ok("GET", f"/containers/{task['Status']['ContainerStatus']['ContainerID']}/json")["HostConfig"]
     assert (host["ShmSize"], host["PidMode"]) == (128 << 20, "host")
     assert host["Devices"][0]["PathInContainer"] == "/dev/xfull"
+    assert api.exec(task["Status"]["ContainerStatus"]["ContainerID"], "ls", "/dev/gpu0") == (0, "/dev/gpu0\n")
+    assert host["Runtime"] == "crun"
     api.ok("DELETE", "/services/options")
+
+
+def test_an_alias_for_a_created_container_counts_on_an_overlay(api: Api) -> None:
+    api.ok("POST", "/networks/create", {"Name": "aliased", "Driver": "overlay", "Attachable": True})
+    host = {"NetworkMode": "aliased"}
+    container = api.create(host=host)
+    api.ok("POST", "/networks/aliased/connect", {"Container": container, "EndpointConfig": {"Aliases": ["db"]}})
+    api.ok("POST", f"/containers/{container}/start")
+    address = api.inspect(container)["NetworkSettings"]["Networks"]["aliased"]["IPAddress"]
+    assert f"Address: {address}\n" in api.output("nslookup", "-type=a", "db.", host=host)
+    api.ok("DELETE", f"/containers/{container}", force=1)
 
 
 def test_a_job_runs_by_the_clock_and_by_hand(api: Api) -> None:

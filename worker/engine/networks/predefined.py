@@ -3,7 +3,17 @@
 from __future__ import annotations
 
 import re
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, ip_address
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+)
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,6 +26,7 @@ from worker.engine.networks import model, subnets
 from worker.engine.networks.deps import Deps
 from worker.engine.networks.model import NetworkRecord, PoolRecord
 
+Interface = TypeVar("Interface", IPv4Interface, IPv6Interface)
 NO_BRIDGE = "none"
 OWN_NAME = re.compile("shoal[0-9]+")
 """Names of default bridges that the engine has chosen."""
@@ -74,7 +85,7 @@ class Predefined:
         config = self._deps.config
         if known.mtu != config.mtu or (known.icc, known.masquerade) != (config.icc, config.ip_masq):
             return False
-        pool6 = self._pool6(known.id, known.pool6)
+        pool6 = await self._pool6(known.id, known.pool6)
         if (known.ip_range, known.ipv6, known.pool6) != (config.fixed_cidr, pool6 is not None, pool6):
             return False
         if known.auxiliary.get(model.AUXILIARY_GATEWAY, "") != config.default_gateway:
@@ -102,7 +113,15 @@ class Predefined:
         config = self._deps.config
         if config.bip:
             return IPv4Interface(config.bip)
-        return await self._deps.kernel.address_of(config.bridge) if config.bridge else None
+        return await self._on_the_bridge(IPv4Interface, config.fixed_cidr)
+
+    async def _on_the_bridge(self, family: type[Interface], fixed_cidr: str) -> Interface | None:
+        """The address of the user's own bridge whose subnet holds `fixed_cidr`, or else its first one."""
+        bridge = self._deps.config.bridge
+        addresses = await self._deps.kernel.addresses_of(bridge) if bridge else []
+        found = [each for each in addresses if isinstance(each, family)]
+        fitting = [each for each in found if fixed_cidr and ip_interface(fixed_cidr).ip in each.network]
+        return next(iter(fitting or found), None)
 
     async def _free_name(self) -> str:
         """An unused name for a link."""
@@ -127,7 +146,7 @@ class Predefined:
         # raises if `fixed_cidr` is not part of the subnet
         checked = make_subnet(str(subnet), str(gateway), config.fixed_cidr)
         network_id = known.id if known else hex_id()
-        pool6 = self._pool6(network_id, known.pool6 if known else None)
+        pool6 = await self._pool6(network_id, known.pool6 if known else None)
         return NetworkRecord(
             id=network_id,
             name="bridge",
@@ -150,13 +169,17 @@ class Predefined:
             },
         )
 
-    def _pool6(self, network_id: str, present: PoolRecord | None) -> PoolRecord | None:
+    async def _pool6(self, network_id: str, present: PoolRecord | None) -> PoolRecord | None:
         """The configured IPv6 subnet, or else the present one, or a free one. None for a bridge without IPv6."""
         config = self._deps.config
         if not (config.ipv6 or config.bip6 or config.fixed_cidr_v6):
             return None
-        if config.bip6:
-            own = IPv6Interface(config.bip6)
+        prepared = await self._on_the_bridge(IPv6Interface, config.fixed_cidr_v6)
+        if prepared and config.fixed_cidr_v6 and not IPv6Network(config.fixed_cidr_v6).subnet_of(prepared.network):
+            prepared = None
+        elif prepared and present and (present.subnet, present.gateway) == (str(prepared.network), str(prepared.ip)):
+            prepared = prepared if present.ip_range else None  # it may be the address that this engine has set
+        if own := IPv6Interface(config.bip6) if config.bip6 else prepared:
             ipam = IPAMConfig(subnet=str(own.network), gateway=str(own.ip), ip_range=config.fixed_cidr_v6)
         elif config.fixed_cidr_v6:
             ipam = IPAMConfig(subnet=config.fixed_cidr_v6)

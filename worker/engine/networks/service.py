@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, NotFound, NotSupported
-from api.types.network import Network, NetworkCreate, NetworkCreated
+from api.types.network import OPTION_IPV4, OPTION_IPV6, Network, NetworkCreate, NetworkCreated
+from api.wire.networkcheck import enabled
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import macvlan, model
@@ -35,7 +36,12 @@ class NetworkService:
         network has an option."""
         defaults = self._deps.config.default_options.get(body.driver or "bridge")
         if defaults and body.config_from is None:
-            body = replace(body, options={**defaults, **(body.options or {})})
+            body = replace(
+                body,
+                options={**defaults, **(body.options or {})},
+                enable_ipv4=enabled(body.enable_ipv4, defaults, OPTION_IPV4),
+                enable_ipv6=enabled(body.enable_ipv6, defaults, OPTION_IPV6),
+            )
         return await self.create(body)
 
     async def make_for_swarm(self, network_id: str, body: NetworkCreate) -> None:

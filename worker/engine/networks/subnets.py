@@ -24,6 +24,8 @@ def split(ipam: IPAM) -> tuple[IPAMConfig, IPAMConfig]:
     configs = ipam.config or []
     six = [config for config in configs if ":" in config.subnet]
     four = [config for config in configs if ":" not in config.subnet]
+    if len({config.subnet for config in configs if config.subnet}) < sum(bool(config.subnet) for config in configs):
+        raise _overlap()
     if len(four) > 1 or len(six) > 1:
         raise NotSupported("IPAM.Config: more than one subnet of a kind is not supported")
     config = four[0] if four else IPAMConfig()

@@ -25,6 +25,8 @@ class Defaults(msgspec.Struct, frozen=True):
     """`unconfined`, or a profile's JSON. Empty: the built-in profile."""
     runtime: str = ""
     """The name of the default runtime, if the user set `default-runtime`."""
+    program: str = "crun"
+    """The setting `runtime`."""
     runtimes: frozenset[str] = frozenset()
     """The names in the setting `runtimes`."""
     cdi_spec_dirs: tuple[str, ...] = CDI_DIRECTORIES
@@ -56,6 +58,8 @@ class Defaults(msgspec.Struct, frozen=True):
             return ""
         if name in ("", *OWN_RUNTIMES, *self.runtimes):
             return name
+        if name == self.program:  # from a client that creates a container like one that it has inspected
+            return ""
         raise InvalidArgument(f"unknown or invalid runtime name: {name}", once=f"Unknown runtime specified {name}")
 
     def _security(self, host: HostConfig) -> list[str]:

@@ -77,6 +77,7 @@ class Inspector:
             size_root_fs=whole,
             mounts=[mount_point(mount) for mount in record.mounts],
             config=record.config,
+            default_runtime=self._deps.defaults.runtime or self._deps.defaults.program,
             network_settings=network_settings(record, sandbox, seen_networks(record, sandbox, self._deps.networks)),
         )
 
@@ -141,7 +142,7 @@ def network_settings(
     settings = NetworkSettings(ports=port_map(record, sandbox), networks=networks)
     if sandbox is not None and not record.host_config.network_mode.startswith("container:"):
         settings.sandbox_id = sandbox.sandbox_id
-        settings.sandbox_key = str(sandbox.netns) if sandbox.netns is not None else ""
+        settings.sandbox_key = str(sandbox.netns) if sandbox.netns is not None else f"/proc/{record.pid}/ns/net"
         default = sandbox.endpoints.get("bridge")
         if default is not None:
             settings.endpoint_id = default.endpoint_id

@@ -76,6 +76,8 @@ class Stats:
         }
         cgroup = self._deps.runtime.cgroup(pid)
         numbers = await self._deps.disk.run(read_numbers, pid, cgroup) if cgroup else empty_numbers()
+        if container.record.host_config.network_mode == "host":
+            numbers.pop("networks", None)  # that is the whole host's traffic
         return document | numbers
 
     def counters(self, pid: int) -> CounterSample | None:

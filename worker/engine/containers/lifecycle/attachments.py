@@ -28,8 +28,9 @@ class Attachments:
         self._deps = deps
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings | None) -> None:
-        """A container that does not run and has this network keeps it as it is. Raises InvalidArgument for a container
-        in the network of the host or of another container, and Forbidden if it runs on this network already."""
+        """A container that does not run and has this network only gets the aliases. Raises InvalidArgument for a
+        container in the network of the host or of another container, and Forbidden if it runs on this network
+        already."""
         container = self._deps.store.get(ref)
         endpoint_settings = settings or EndpointSettings()
         async with container.lock:
@@ -42,12 +43,22 @@ class Attachments:
             present = networks_of(record, None)
             if network in present:
                 if not container.running:
+                    await self._add_aliases(container, network, endpoint_settings)
                     return
                 raise Forbidden(f"endpoint with name {record.name} already exists in network {network}")
             _check_kinds(network, present, mode)
             if container.running:
                 await self._deps.networks.connect(record.id, network, endpoint_settings)
             await self._deps.store.save(container, endpoints=endpoints)
+
+    async def _add_aliases(self, container: Container, network: str, settings: EndpointSettings) -> None:
+        record = container.record
+        known = networks_of(record, None)[network]
+        aliases = list(dict.fromkeys([*(known.aliases or ()), *(settings.aliases or ())]))
+        if settings.aliases:
+            await self._deps.store.save(
+                container, endpoints={**record.endpoints, network: replace(known, aliases=aliases)}
+            )
 
     async def _check(self, record: ContainerRecord, network: str, settings: EndpointSettings) -> None:
         """Whether the network can have a container with these settings. The container's other networks may be gone, and

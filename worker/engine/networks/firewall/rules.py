@@ -312,15 +312,22 @@ def _refuse_rules() -> Iterable[str]:
     yield "ip6 saddr ::1 ip6 daddr @subnets ct status dnat reject"
 
 
+_LINK_LOCAL = "ip6 saddr fe80::/10 meta l4proto { tcp, udp } return"
+"""A packet from such an address cannot be routed to a container. The userland proxy takes it."""
+
+
 def _prerouting_rules(family: Family) -> Iterable[str]:
     if family is IPV4:
         yield "ip daddr 127.0.0.0/8 return"
+    else:
+        yield _LINK_LOCAL
     yield "fib daddr type local jump publish"
 
 
 def _output_rules(family: Family) -> Iterable[str]:
     if family is IPV6:
         yield "ip6 daddr ::1 meta l4proto { tcp, udp } return"
+        yield _LINK_LOCAL
     yield "fib daddr type local jump publish"
 
 

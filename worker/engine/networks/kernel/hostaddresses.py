@@ -7,7 +7,7 @@ import struct
 from collections.abc import Iterable
 from contextlib import suppress
 from fcntl import ioctl
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Interface, IPv6Interface
 from typing import NamedTuple
 
 from worker.engine.networks.kernel.rtnl import RouteSocket
@@ -46,6 +46,16 @@ def address_of(link: str) -> IPv4Interface | None:
         except OSError:
             return None
     return IPv4Interface(f"{address}/{mask}")
+
+
+def addresses_of(link: str) -> list[IPv4Interface | IPv6Interface]:
+    """The addresses of a link; none if there is no such link. Blocks."""
+    try:
+        index = socket.if_nametoindex(link)
+    except OSError:
+        return []
+    with RouteSocket() as route:
+        return route.subnets(index)
 
 
 def by_interface(found: Iterable[AddressSeen]) -> dict[str, tuple[str, ...]]:

@@ -247,6 +247,17 @@ class RouteSocket:
                 found.append((index, str(ipaddress.ip_address(packed))))
         return found
 
+    def subnets(self, link: int) -> list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]:
+        """A link's addresses with their prefix lengths, without those of IPv6 that are link-local."""
+        found = []
+        for message in self._all(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
+            _, length, _, scope, index = struct.unpack_from("=BBBBi", message)
+            about = attributes(message[8:])
+            packed = about.get(_IFA_LOCAL) or about.get(_IFA_ADDRESS)
+            if index == link and packed and (scope == _SCOPE_UNIVERSE or len(packed) == 4):
+                found.append(ipaddress.ip_interface((packed, length)))
+        return found
+
     def _all(self, request: int, body: bytes, what: str) -> list[bytes]:
         """The messages of a list."""
         self._sequence += 1

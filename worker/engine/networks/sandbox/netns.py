@@ -10,7 +10,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from pathlib import Path
 from typing import BinaryIO, Concatenate, ParamSpec, TypeVar
 
@@ -24,7 +24,7 @@ from worker.engine.networks import macvlan
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.kernel import conntrack, links, links6
 from worker.engine.networks.kernel.forwarding import Forwarding
-from worker.engine.networks.kernel.hostaddresses import address_of
+from worker.engine.networks.kernel.hostaddresses import addresses_of
 from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
 from worker.engine.networks.kernel.links import Links
 from worker.engine.networks.kernel.netnspool import NetnsPool
@@ -100,9 +100,9 @@ class SandboxKernel:
         """(interface, destination) of the host's routes."""
         return await self._pool.run(lambda: parse_routes(Path("/proc/thread-self/net/route").read_text()))
 
-    async def address_of(self, link: str) -> IPv4Interface | None:
-        """The first IPv4 address of a link of the host."""
-        return await self._pool.run(address_of, link)
+    async def addresses_of(self, link: str) -> list[IPv4Interface | IPv6Interface]:
+        """Of a link of the host."""
+        return await self._pool.run(addresses_of, link)
 
     async def link_exists(self, name: str) -> bool:
         return await self._pool.run(links.index_of, name) is not None

@@ -1,0 +1,72 @@
+"""A daemon with settings that few hosts have, and that Docker's own test suites use."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from lab.wait import until
+from tests.integration.shoald import NEWEST, Api, running
+
+pytestmark = pytest.mark.root
+
+HOST = """
+ip link add br0 type bridge; ip link set br0 up
+ip addr add 192.168.40.9/24 dev br0; ip addr add 192.168.50.9/24 dev br0; ip addr add fd00:50::9/64 dev br0 nodad
+ip link add lan type veth peer name other; ip addr add fe80::9/64 dev lan nodad
+ip link set lan up; ip link set other up
+"""
+CRUN = shutil.which("crun") or "crun"
+FLAGS = (
+    *("--bridge=br0", "--ipv6", "--fixed-cidr=192.168.50.128/25"),
+    "--default-network-opt=bridge=com.docker.network.enable_ipv6=true",
+    *(f"--add-runtime=mine={CRUN}", "--default-runtime=mine", "--seccomp-profile=unconfined", "--cdi-spec-dir="),
+    *("-H", "tcp://127.0.0.1:2375") * 2,
+)
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with running(*FLAGS, before=HOST) as found:
+        yield found.at(NEWEST)
+
+
+def test_a_prepared_bridge_keeps_its_addresses(api: Api) -> None:
+    pools = api.ok("GET", "/networks/bridge")["IPAM"]["Config"]
+    expected = [("192.168.50.0/24", "192.168.50.9"), ("fd00:50::/64", "fd00:50::9")]
+    assert [(pool["Subnet"], pool["Gateway"]) for pool in pools] == expected
+
+
+def test_ipv6_as_the_default_of_networks(api: Api) -> None:
+    api.ok("POST", "/networks/create", {"Name": "dual"})
+    api.ok("POST", "/networks/create", {"Name": "single", "EnableIPv6": False})
+    assert [len(api.ok("GET", f"/networks/{name}")["IPAM"]["Config"]) for name in ("dual", "single")] == [2, 1]
+    twice = {"Name": "twice", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}] * 2}}
+    assert api("POST", "/networks/create", twice).status == 403
+
+
+def test_a_published_port_answers_a_link_local_client(api: Api) -> None:
+    host = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
+    container = api.run("", "httpd", "-f", "-h", "/etc", host=host, Hostname="here")
+    curl = ["nsenter", "-t", str(api.pid), "--net", "curl", "-gsm2", "--noproxy", "*"]
+
+    def answers() -> bool:
+        return subprocess.run([*curl, "http://[fe80::9%25lan]:8080/hostname"], capture_output=True).stdout == b"here\n"
+
+    until(answers, timeout_s=10, what="a response")
+    api.ok("DELETE", f"/containers/{container}", force=1)
+
+
+def test_what_is_reported(api: Api) -> None:
+    info = api.ok("GET", "/info")
+    assert (info["CDISpecDirs"], "name=seccomp,profile=unconfined" in info["SecurityOptions"]) == ([], True)
+    container = api.run(host={"NetworkMode": "host"})
+    shown = api.inspect(container)
+    assert shown["HostConfig"]["Runtime"] == "mine"
+    assert shown["NetworkSettings"]["SandboxKey"] == f"/proc/{shown['State']['Pid']}/ns/net"
+    assert "networks" not in api.ok("GET", f"/containers/{container}/stats", stream=0, **{"one-shot": 1})
+    assert api("POST", f"/containers/{container}/resize", h=1 << 32, w=80).status == 400
+    api.ok("DELETE", f"/containers/{container}", force=1)
