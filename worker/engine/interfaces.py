@@ -338,6 +338,10 @@ class Networks(Protocol):
         the container's own; `ran`: the container has run before."""
         ...
 
+    def is_local(self, network: str) -> bool:
+        """Whether this host has a network of that name that is no overlay."""
+        ...
+
     async def rename(self, container_id: str, name: str) -> None:
         """Other containers find the container by its new name, and no longer by its old name. The container need not
         run."""

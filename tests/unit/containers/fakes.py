@@ -254,6 +254,9 @@ class FakeNetworks:
     async def reconcile(self, running: Sequence[str]) -> None:
         self.kept = list(running)
 
+    def is_local(self, network: str) -> bool:
+        return True
+
     async def rename(self, container_id: str, name: str) -> None:
         return None
 

@@ -328,6 +328,11 @@ class NetworkController:
         """See `NetworkService.prune`."""
         return await self._administration.prune(networks)
 
+    def is_local(self, network: str) -> bool:
+        """See `Networks.is_local`."""
+        found = self._catalog.named(network)
+        return found is not None and not found.is_overlay
+
     def inspect(self, ref: str) -> Network:
         """`GET /networks/{id}`."""
         return self._administration.inspect(ref)

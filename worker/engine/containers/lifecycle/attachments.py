@@ -28,9 +28,9 @@ class Attachments:
         self._deps = deps
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings | None) -> None:
-        """A container that does not run and has this network only gets the aliases. Raises InvalidArgument for a
-        container in the network of the host or of another container, and Forbidden if it runs on this network
-        already."""
+        """A container that does not run and has this network keeps it as it is; on an overlay it gets the aliases, as
+        with dockerd. Raises InvalidArgument for a container in the network of the host or of another container, and
+        Forbidden if it runs on this network already."""
         container = self._deps.store.get(ref)
         endpoint_settings = settings or EndpointSettings()
         async with container.lock:
@@ -55,7 +55,7 @@ class Attachments:
         record = container.record
         known = networks_of(record, None)[network]
         aliases = list(dict.fromkeys([*(known.aliases or ()), *(settings.aliases or ())]))
-        if settings.aliases:
+        if settings.aliases and not self._deps.networks.is_local(network):
             await self._deps.store.save(
                 container, endpoints={**record.endpoints, network: replace(known, aliases=aliases)}
             )
