@@ -33,6 +33,7 @@ nav:
       - labels.md
       - endpoints.md
       - hosts.md
+      - tools.md
       - unsupported.md
       - limits.md
       - SECURITY.md
