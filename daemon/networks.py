@@ -17,6 +17,7 @@ from api.server.convert.overlay import network_spec, node_network_view, overlay_
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NODE_NETWORKS
+from api.wire import addressusage
 from api.wire.esp import is_requested
 from api.wire.pruning import Pruning
 from base.clock import parse_time
@@ -193,6 +194,8 @@ async def _add_members(shown: Network, control: ControlBackend, *, verbose: bool
     on = members(shown.id, await control.list_tasks({"desired-state": ["running"]}))
     nodes = await control.list_nodes({})
     shown.peers = peers(shown.id, on, nodes, control.attachments_on(shown.id)) or UNSET
+    if shown.driver == OVERLAY:
+        shown.status = addressusage.status(shown, control.addresses_on(shown.id))
     if verbose:
         shown.services = services(shown, on, await control.list_services({}), nodes) or UNSET
 

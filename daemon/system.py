@@ -98,6 +98,9 @@ class System:
         ]
         return found
 
+    def replaces_docker(self) -> bool:
+        return self._config.containers.replace_docker
+
     def swarm_state(self) -> str:
         """See `SystemBackend.swarm_state`."""
         swarm = self._swarm()

@@ -117,6 +117,10 @@ class ControlBackend(Protocol):
 
     async def remove_service(self, ref: str) -> None: ...
 
+    def addresses_on(self, network_id: str) -> list[str]:
+        """The addresses that the swarm has assigned on a network."""
+        ...
+
     def attachments_on(self, network_id: str) -> set[str]:
         """The nodes with users' own containers on a network from the last `get_network`."""
         ...

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
-from api.types.container import CreateBody, CreateOptions, HostConfig, UpdateBody
+from api.types.container import DEVICE_LIMITS, CreateBody, CreateOptions, HostConfig, UpdateBody
 from api.types.endpoint import EndpointSettings
 from api.types.mount import Mount
 from api.types.network import OPTION_IPV4, OPTION_IPV6, NetworkCreate
@@ -53,6 +53,10 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
     named = [each is not None and each.driver_config is not None and each.driver_config.name for each in volumes]
     if version >= (1, 48) and host.volume_driver and not all(named):
         warnings.append(_OTHER_DRIVER)
+    if version >= (1, 52) and (
+        empty := sorted(port for port, bound in (host.port_bindings or {}).items() if not bound)
+    ):
+        warnings.append(f"PortBindings has no binding for {', '.join(empty)}. To publish on a free port, use [{{}}].")
     _one_network(body, version)
     if version < (1, 44):
         settings = body.networking_config.endpoints_config or {}
@@ -86,7 +90,10 @@ def _of_today(host: HostConfig) -> HostConfig:
 
 
 def settle_update(body: UpdateBody, version: Version) -> UpdateBody:
-    """Since 1.40, a limit of 0 processes or less removes the limit. Before, 0 left the limit unchanged."""
+    """Since 1.40, a limit of 0 processes or less removes the limit. Before, 0 left the limit unchanged. Limits
+    of single devices count since 1.55."""
+    if version < (1, 55):
+        body = msgspec.structs.replace(body, **dict.fromkeys(DEVICE_LIMITS))
     limit = body.pids_limit
     if limit is None or limit > 0 or (version < (1, 40) and limit < 0):
         return body

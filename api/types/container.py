@@ -237,6 +237,16 @@ class CreateResponse(Api, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
 
 
+DEVICE_LIMITS = (
+    "blkio_weight_device",
+    "blkio_device_read_bps",
+    "blkio_device_write_bps",
+    "blkio_device_read_iops",
+    "blkio_device_write_iops",
+)
+"""In an update, null keeps such a list and an empty list removes its limits."""
+
+
 class UpdateBody(Resources, kw_only=True):
     """POST /containers/{id}/update; a 0, "" or absent field changes nothing."""
 
@@ -317,6 +327,11 @@ class SummaryNetworks(Api, kw_only=True):
     networks: dict[str, EndpointSettings]
 
 
+class HealthSummary(Api, kw_only=True):
+    status: str = "none"
+    failing_streak: int = 0
+
+
 class ContainerSummary(Api, kw_only=True):
     """An item of GET /containers/json."""
 
@@ -335,6 +350,7 @@ class ContainerSummary(Api, kw_only=True):
     host_config: SummaryHostConfig
     network_settings: SummaryNetworks
     mounts: list[MountPoint]
+    health: Annotated[HealthSummary, since("1.52")] = msgspec.field(default_factory=HealthSummary)
 
 
 class HealthResult(Api, kw_only=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -33,6 +33,17 @@ class CacheRecord(Api, kw_only=True):
     usage_count: int = 0
 
 
+class UsageTotals(Api, kw_only=True, omit_defaults=True):
+    """Of one kind of object."""
+
+    active_count: int = 0
+    total_count: int = 0
+    reclaimable: int = 0
+    total_size: int = 0
+    items: list[Any] | None = None
+    """With `verbose`."""
+
+
 class DiskUsage(Api, kw_only=True):
     """A part is null unless the request asks for it."""
 
@@ -44,3 +55,7 @@ class DiskUsage(Api, kw_only=True):
     builder_size: Annotated[int, since("1.31", until="1.42")] = 0
     """Bytes used by the cache alone."""
     build_cache: Annotated[list[CacheRecord] | None, since("1.38")] = None
+    image_usage: Annotated[UsageTotals | msgspec.UnsetType, since("1.52")] = msgspec.UNSET
+    container_usage: Annotated[UsageTotals | msgspec.UnsetType, since("1.52")] = msgspec.UNSET
+    volume_usage: Annotated[UsageTotals | msgspec.UnsetType, since("1.52")] = msgspec.UNSET
+    build_cache_usage: Annotated[UsageTotals | msgspec.UnsetType, since("1.52")] = msgspec.UNSET

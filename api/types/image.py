@@ -74,6 +74,16 @@ class ImageInspect(Api, kw_only=True):
     root_fs: RootFS = msgspec.field(name="RootFS")
     metadata: Annotated[ImageMetadata, since("1.31")]
     manifests: Annotated[list[dict[str, Any]] | msgspec.UnsetType, since("1.48")] = msgspec.UNSET
+    identity: Annotated[dict[str, Any] | msgspec.UnsetType, since("1.53")] = msgspec.UNSET
+    """The repositories that the image was pulled from or pushed to."""
+
+
+class AttestationStatement(Api, kw_only=True):
+    """An item of `GET /images/{name}/attestations`."""
+
+    descriptor: dict[str, Any]
+    predicate_type: str
+    statement: Any = msgspec.UNSET
 
 
 class ImageHistoryItem(Api, kw_only=True):

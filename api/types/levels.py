@@ -49,7 +49,7 @@ def need(spec: Any, path: str = "") -> Need:
     found = Need()
     for field in fields_of(type(spec)):
         value = getattr(spec, field.name)
-        if not value and value is not False:
+        if not value and value is not False and not (value == 0 and field.default is None):
             continue
         name = f"{path}.{field.encode_name}" if path else field.encode_name
         level = max(levels.get(field.name, 0) if value != field.default else 0, levels.get(f"{field.name}={value}", 0))

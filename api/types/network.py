@@ -99,6 +99,20 @@ class NetworkService(Api, kw_only=True):
     tasks: list[NetworkTask]
 
 
+class SubnetStatus(Api, kw_only=True):
+    in_use: int = msgspec.field(name="IPsInUse")
+    """Assigned or reserved."""
+    available: int = msgspec.field(name="DynamicIPsAvailable")
+
+
+class IPAMStatus(Api, kw_only=True):
+    subnets: dict[str, SubnetStatus]
+
+
+class NetworkStatus(Api, kw_only=True):
+    ipam: IPAMStatus
+
+
 class Network(Api, kw_only=True):
     name: str
     id: str = msgspec.field(name="Id")
@@ -119,6 +133,8 @@ class Network(Api, kw_only=True):
     peers: Annotated[list[NetworkPeer] | msgspec.UnsetType, since("1.25")] = msgspec.UNSET
     services: Annotated[dict[str, NetworkService] | msgspec.UnsetType, since("1.28")] = msgspec.UNSET
     """When the inspection asked for all."""
+    status: Annotated[NetworkStatus | msgspec.UnsetType, since("1.52")] = msgspec.UNSET
+    """In an inspection. A worker does not know the addresses of a swarm's network."""
 
 
 class PruneReport(Api, kw_only=True):

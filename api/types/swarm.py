@@ -211,8 +211,14 @@ class Resources(Spec, frozen=True, kw_only=True):
 
 
 class ResourceRequirements(Spec, frozen=True, kw_only=True):
+    level: ClassVar[Levels] = dict.fromkeys(("swap_bytes", "memory_swappiness"), 3)
+
     limits: Resources | None = None
     reservations: Resources | None = None
+    swap_bytes: Annotated[int | None, since("1.52", gated=True)] = None
+    """Besides the memory limit; -1 is no limit."""
+    memory_swappiness: Annotated[int | None, since("1.52", gated=True)] = None
+    """0 to 100; -1 is the node's."""
 
 
 class RestartPolicy(Spec, frozen=True, kw_only=True):

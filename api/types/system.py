@@ -169,7 +169,7 @@ class PlatformName(Api):
 
 class VersionInfo(Api):
     version: str
-    """Of the Docker release with the same API. Clients of API 1.24, which see no components, get Shoal's."""
+    """Of the Docker release with the same API. Clients of earlier releases get Shoal's (`reads_own_version`)."""
     api_version: str
     git_commit: str
     go_version: str

@@ -5,6 +5,8 @@ made once for each type and version: the fields to take out of a response, at an
 
 A path without a version is served at the newest version, as dockerd does. Its responses also keep fields of older
 versions: programs written against an older engine of ours never named a version, and still find these fields.
+
+API 1.52 only removes fields at dockerd, not here: docker-py always takes the newest version, and its users read them.
 """
 
 from __future__ import annotations
@@ -21,9 +23,9 @@ from api.errors import InvalidArgument
 from api.types.since import ALWAYS, Version, life_of
 
 OLDEST: Version = (1, 24)
-NEWEST: Version = (1, 51)
+NEWEST: Version = (1, 55)
 """Clients settle on this version. docs/limits.md names the refused additions after 1.24."""
-DOCKER_RELEASE = "28.5.2"
+DOCKER_RELEASE = "29.7.2"
 """The Docker release whose API is `NEWEST`. Tools compare `Version` with Docker's numbers, and some accept only three
 numbers."""
 

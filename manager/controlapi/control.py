@@ -254,6 +254,18 @@ class Control:
 
     # --- networks -----------------------------------------------------------------------------------------------
 
+    def addresses_on(self, network_id: str) -> list[str]:
+        """The assigned addresses of a network from the last `get_network`."""
+        view = self._store.view()
+        attached = [each for task in view.all(Task) if not task.status.state.terminal for each in task.networks]
+        attached += [each for node in view.all(Node) for each in node.attachments]
+        virtual = [each for service in view.all(Service) if service.endpoint for each in service.endpoint.virtual_ips]
+        return [
+            *(address for each in attached if each.network_id == network_id for address in each.addresses),
+            *(each.addr for each in virtual if each.network_id == network_id),
+            *(each.address for each in view.all(Attachment) if each.network_id == network_id),
+        ]
+
     def attachments_on(self, network_id: str) -> set[str]:
         """The nodes with users' own containers on a network from the last `get_network`."""
         return {

@@ -109,7 +109,9 @@ def _canonical(task: TaskSpec) -> TaskSpec:
         useful = [each for each in placement.preferences if constraints.spread_key(each)]
         placement = msgspec.structs.replace(placement, preferences=useful)
     if resources is not None:
-        resources = ResourceRequirements(limits=_plain(resources.limits), reservations=_plain(resources.reservations))
+        resources = msgspec.structs.replace(
+            resources, limits=_plain(resources.limits), reservations=_plain(resources.reservations)
+        )
     if policy is not None:
         policy = msgspec.structs.replace(worded(policy), max_attempts=policy.max_attempts or 0)
     return msgspec.structs.replace(task, resources=resources, restart_policy=policy, placement=placement)
@@ -202,6 +204,7 @@ def _task_template(task: TaskSpec) -> None:
     if task.resources is not None:
         _resources(task.resources.limits)
         _resources(task.resources.reservations)
+        _swap(task.resources)
     if task.restart_policy is not None:
         policy = task.restart_policy
         if policy.condition not in ("none", "on-failure", "any"):
@@ -286,6 +289,16 @@ def _mount(mount: Mount) -> None:
             raise InvalidArgument("invalid tmpfs source, source must be empty")
     elif "/" in mount.source:
         raise InvalidArgument(f'invalid volume mount source, must not be an absolute path: "{mount.source}"')
+
+
+def _swap(resources: ResourceRequirements) -> None:
+    if resources.swap_bytes is not None:
+        if resources.limits is None or not resources.limits.memory_bytes:
+            raise InvalidArgument("memory swap provided, but no memory-limit was set")
+        if resources.swap_bytes < -1:
+            raise InvalidArgument(f"invalid SwapBytes {resources.swap_bytes}: must be at least 0, or -1 for no limit")
+    if resources.memory_swappiness is not None and not -1 <= resources.memory_swappiness <= 100:
+        raise InvalidArgument(f"invalid MemorySwappiness {resources.memory_swappiness}: must be 0 to 100, or -1")
 
 
 def _resources(resources: Resources | None) -> None:

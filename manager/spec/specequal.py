@@ -18,9 +18,7 @@ def _written_out(task: TaskSpec) -> TaskSpec:
     return replace(
         task,
         container_spec=replace(container, mounts=[_mount(mount) for mount in container.mounts]),
-        resources=ResourceRequirements(
-            limits=given.limits or Resources(), reservations=given.reservations or Resources()
-        ),
+        resources=replace(given, limits=given.limits or Resources(), reservations=given.reservations or Resources()),
         restart_policy=task.restart_policy or RestartPolicy(max_attempts=0),
         placement=task.placement or Placement(),
     )

@@ -782,3 +782,26 @@
   "images.list.response.[].Containers":
     text: "how many containers use the image; CLI 29 marks images in use by it"
     older: "-1 always; in system/df the number"
+
+"1.52":
+  "containers.list.response.[].Health":
+    text: "the health check's status and failing streak"
+    older: "left out"
+  containers.create.response.Warnings.PortBindings: "a port with an empty list of bindings causes a warning"
+  containers.stats.response.os_type: "linux or windows"
+  images.get-one.query.platform.several: "save and load take several platforms"
+  misc.df.response.ImageUsage: "totals for images, containers, volumes and the build cache"
+  misc.df.query.verbose: "the totals list their objects"
+  misc.events.headers.Content-Type: "Accept chooses among JSON lines and JSON text sequences"
+  networks.inspect.response.Status: "used and available addresses of each subnet"
+  services.create.body.TaskTemplate.Resources.SwapBytes: "swap and swappiness of tasks"
+
+"1.53":
+  images.inspect.response.Identity: "the repositories that an image came from"
+
+"1.54":
+  images.list.query.identity: "adds Identity to each manifest; needs manifests"
+
+"1.55":
+  images.attestations.get: "the in-toto statements about an image"
+  containers.update.body.BlkioWeightDevice: "limits of single devices can be changed and removed"

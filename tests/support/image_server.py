@@ -34,8 +34,8 @@ class Client:
         self._session = session
         self._socket = socket
 
-    async def ask(self, method: str, path: str, **more: Any) -> tuple[int, Any]:
-        async with self._session.request(method, "http://shoal/v1.24" + path, **more) as response:
+    async def ask(self, method: str, path: str, version: str = "1.24", **more: Any) -> tuple[int, Any]:
+        async with self._session.request(method, f"http://shoal/v{version}{path}", **more) as response:
             raw = await response.read()
             return response.status, json.loads(raw) if raw else None
 

@@ -27,7 +27,7 @@ from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
 from api.wire import publishing, runoptions
 from base.clock import NS
-from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, MEMORY_BYTES_MIN
+from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, INT64_MAX, MEMORY_BYTES_MIN
 
 LABEL = "com.docker.swarm."
 TASK_ID_LABEL = LABEL + "task.id"
@@ -220,6 +220,9 @@ def _limit(host: HostConfig, resources: ResourceRequirements | None, cpus: int) 
         elif wanted:  # the engine refuses such a number of CPUs
             host.cpu_period = CPU_PERIOD_US
             host.cpu_quota = max(CPU_QUOTA_US_MIN, wanted * CPU_PERIOD_US // NS)
+    if resources.swap_bytes is not None and host.memory:
+        host.memory_swap = -1 if resources.swap_bytes < 0 else min(host.memory + resources.swap_bytes, INT64_MAX)
+    host.memory_swappiness = resources.memory_swappiness
     if resources.reservations is not None:
         reserved = resources.reservations.memory_bytes
         if reserved >= MEMORY_BYTES_MIN and (not host.memory or reserved <= host.memory):

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import msgspec
 from aiohttp import web
 
-from api.errors import InvalidArgument, ShoalError
+from api.errors import InvalidArgument, NotSupported, ShoalError
 from api.server.http import (
     RawStream,
     Route,
@@ -293,6 +293,8 @@ def routes(backend: ContainerBackend) -> list[Route]:
         return connection.response
 
     async def logs(request: web.Request) -> web.StreamResponse:
+        if version_of(request) >= (1, 54) and text(request, "format"):
+            raise NotSupported("format: logs are only available as a raw stream")
         pieces = backend.logs(_name(request), log_options(request))
         framed = not backend.has_terminal(_name(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):
@@ -319,7 +321,8 @@ def routes(backend: ContainerBackend) -> list[Route]:
         stream = await json_stream(request)
         with contextlib.suppress(ConnectionResetError):
             async for document in documents:
-                await stream.send(of_version(document, version_of(request)))
+                system = {"os_type": "linux"} if version_of(request) >= (1, 52) else {}
+                await stream.send({**of_version(document, version_of(request)), **system})
         return stream.response
 
     async def archive_stat(request: web.Request) -> web.StreamResponse:

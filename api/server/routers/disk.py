@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Protocol
+from collections.abc import Collection, Sequence
+from typing import Any, Protocol
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.server.http import Route, reply, version_of
+from api.server.queries import boolean
 from api.server.routers.image import summaries
-from api.types.disk import DiskUsage
+from api.types.disk import DiskUsage, UsageTotals
+from api.types.since import Version
+from api.types.volume import VolumeUsage
+from api.wire.versions import turned_down
 
 KINDS = ("container", "image", "volume", "build-cache")
 
@@ -32,7 +36,36 @@ def routes(backend: DiskBackend) -> list[Route]:
             if kind not in KINDS:
                 raise InvalidArgument(f"unknown object type: {kind}")
         found = await backend.of(kinds or KINDS)
-        return reply(request, replace(found, images=found.images and summaries(found.images, version, counted=True)))
+        found = replace(found, images=found.images and summaries(found.images, version, counted=True))
+        if version >= (1, 52):
+            _add_totals(found, version if boolean(request, "verbose") else None)
+        return reply(request, found)
 
     # Others may wait for the same result: a leaving client does not end the work.
     return [Route("GET", "/system/df", usage, cancellable=False)]
+
+
+def _add_totals(usage: DiskUsage, items_of: Version | None) -> None:
+    """`items_of`: the version in whose shape the objects are listed; None lists none."""
+
+    def totals(objects: Sequence[Any], parts: Sequence[tuple[bool, int]]) -> UsageTotals:
+        """`parts`: whether each object is in use, and its bytes."""
+        return UsageTotals(
+            active_count=sum(active for active, _ in parts),
+            total_count=len(parts),
+            reclaimable=sum(max(size, 0) for active, size in parts if not active),
+            total_size=sum(max(size, 0) for _, size in parts),
+            items=turned_down(objects, items_of) if items_of is not None else None,
+        )
+
+    if (images := usage.images) is not None:
+        parts = [(each.containers > 0, each.size - max(each.shared_size, 0)) for each in images]
+        usage.image_usage = replace(totals(images, parts), total_size=usage.layers_size)
+    if (containers := usage.containers) is not None:
+        parts = [(each.state in ("running", "paused", "restarting"), each.size_rw or 0) for each in containers]
+        usage.container_usage = totals(containers, parts)
+    if (volumes := usage.volumes) is not None:
+        data = [each.usage_data or VolumeUsage(size=0, ref_count=0) for each in volumes]
+        usage.volume_usage = totals(volumes, [(each.ref_count > 0, each.size) for each in data])
+    if (records := usage.build_cache) is not None:
+        usage.build_cache_usage = totals(records, [(each.in_use, 0 if each.shared else each.size) for each in records])

@@ -29,6 +29,7 @@ from api.server.queries import boolean
 from api.server.requestkeys import VERSION
 from api.server.streams import Drives, Report, streamed
 from api.types.image import (
+    AttestationStatement,
     ImageHistoryItem,
     ImageInspect,
     ImagePruneReport,
@@ -61,11 +62,14 @@ class ImageBackend(Drives, Protocol):
         name: str = "",
         shared: bool = False,
         manifests: bool = False,
+        identity: bool = False,
     ) -> Sequence[ImageSummary]: ...
 
     def inspect(self, name: str, platform: str = "", *, manifests: bool = False) -> ImageInspect: ...
 
     def history(self, name: str, platform: str = "") -> Sequence[ImageHistoryItem]: ...
+
+    async def attestations(self, name: str, platform: str = "") -> Sequence[AttestationStatement]: ...
 
     async def tag(self, name: str, repository: str, tag: str) -> None: ...
 
@@ -74,10 +78,12 @@ class ImageBackend(Drives, Protocol):
     async def prune(self, filters: Mapping[str, Sequence[str]]) -> ImagePruneReport: ...
 
     async def load(
-        self, body: AsyncIterator[bytes], report: Report, *, quiet: bool = False, platform: str = ""
+        self, body: AsyncIterator[bytes], report: Report, *, quiet: bool = False, only: Sequence[str] = ()
     ) -> Sequence[str]: ...
 
-    def save(self, wanted: Sequence[str], *, layout: bool = False, platform: str = "") -> AsyncIterator[bytes]: ...
+    def save(
+        self, wanted: Sequence[str], *, layout: bool = False, only: Sequence[str] = ()
+    ) -> AsyncIterator[bytes]: ...
 
 
 async def _tarball(request: web.Request, pieces: AsyncIterator[bytes]) -> web.StreamResponse:
@@ -120,7 +126,11 @@ def routes(backend: ImageBackend) -> list[Route]:
         name = "" if gone else text(request, "filter")  # Shoal's older programs name no version
         shared = version >= (1, 42) and flag(request, "shared-size")
         manifests = version >= (1, 47) and boolean(request, "manifests")
-        found = backend.list(wanted, every=flag(request, "all"), name=name, shared=shared, manifests=manifests)
+        identity = version >= (1, 54) and boolean(request, "identity")
+        if identity and not manifests:
+            raise InvalidArgument("identity requires manifests=1")
+        every = flag(request, "all")
+        found = backend.list(wanted, every=every, name=name, shared=shared, manifests=manifests, identity=identity)
         return reply(request, summaries(found, version))
 
     async def inspect(request: web.Request) -> web.StreamResponse:
@@ -140,6 +150,17 @@ def routes(backend: ImageBackend) -> list[Route]:
     async def history(request: web.Request) -> web.StreamResponse:
         return reply(request, backend.history(_name(request), requested_platform(request, (1, 48))))
 
+    async def attestations(request: web.Request) -> web.StreamResponse:
+        if version_of(request) < (1, 55):
+            raise InvalidArgument("GET /images/{name}/attestations requires minimum API version 1.55")
+        platforms, kinds = requested_platforms(request, "platform", (1, 55)), request.query.getall("type", [])
+        if len(platforms) > 1:
+            raise InvalidArgument("multiple platforms are not supported")
+        whole = boolean(request, "statement")
+        found = await backend.attestations(_name(request), "".join(platforms))
+        found = [each for each in found if not kinds or each.predicate_type in kinds]
+        return reply(request, [each if whole else replace(each, statement=UNSET) for each in found])
+
     async def tag(request: web.Request) -> web.StreamResponse:
         await backend.tag(_name(request), text(request, "repo"), text(request, "tag"))
         return empty(201)
@@ -156,13 +177,13 @@ def routes(backend: ImageBackend) -> list[Route]:
         return reply(request, await backend.prune(filters(request)))
 
     async def load(request: web.Request) -> web.StreamResponse:
-        quiet, platform = flag(request, "quiet"), requested_platform(request, (1, 48))
+        quiet, only = flag(request, "quiet"), _archive_platforms(request)
         body = request.content.iter_chunked(_CHUNK)
         # Clients of `load` look for an archive's error in the stream.
         return await streamed(
             request,
             backend,
-            lambda report: backend.load(body, report, quiet=quiet, platform=platform),
+            lambda report: backend.load(body, report, quiet=quiet, only=only),
             in_stream=True,
         )
 
@@ -173,9 +194,8 @@ def routes(backend: ImageBackend) -> list[Route]:
         return await save(request, request.query.getall("names", []))
 
     async def save(request: web.Request, names: Sequence[str]) -> web.StreamResponse:
-        platform = requested_platform(request, (1, 48))
         layout = version_of(request) >= (1, 25)
-        return await _tarball(request, backend.save(names, layout=layout, platform=platform))
+        return await _tarball(request, backend.save(names, layout=layout, only=_archive_platforms(request)))
 
     one = "/images/{name:.+}"
     return [
@@ -185,10 +205,17 @@ def routes(backend: ImageBackend) -> list[Route]:
         Route("POST", "/images/prune", prune),
         Route("GET", f"{one}/json", inspect),
         Route("GET", f"{one}/history", history),
+        Route("GET", f"{one}/attestations", attestations),
         Route("GET", f"{one}/get", save_one),
         Route("POST", f"{one}/tag", tag),
         Route("DELETE", one, remove),
     ]
+
+
+def _archive_platforms(request: web.Request) -> Sequence[str]:
+    """Before 1.52 only the first one counts."""
+    platforms = list(dict.fromkeys(requested_platforms(request, "platform", (1, 48))))
+    return platforms if version_of(request) >= (1, 52) else platforms[:1]
 
 
 def _name(request: web.Request) -> str:

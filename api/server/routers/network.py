@@ -13,6 +13,7 @@ from api.server.requestkeys import VERSION
 from api.server.version_defaults import endpoint, settle_network
 from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, PruneReport
+from api.wire import addressusage
 from api.wire.booleans import parse_bool
 from api.wire.networkcheck import check_ipam, check_name
 
@@ -89,6 +90,8 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
         network = await backend.inspect(ref, scope=scope, verbose=detailed)
         if scope not in ("", network.scope):
             raise NotFound(f"network {ref} not found")
+        if network.scope != "swarm" and version_of(request) >= (1, 52):
+            network.status = addressusage.status(network)
         return reply(request, _shown(request, network))
 
     async def prune(request: web.Request) -> web.StreamResponse:

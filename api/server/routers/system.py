@@ -10,6 +10,7 @@ from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
 from api.server.http import Route, filters, raw_stream, read_json, reply, text, to_json, version_of
+from api.server.requestkeys import VERSION
 from api.types.auth import AuthConfig
 from api.types.event import EventMessage
 from api.types.system import SEVERAL_PLATFORMS, AuthResponse, SystemInfo, VersionInfo
@@ -40,6 +41,8 @@ class SystemBackend(Protocol):
 
     def version(self) -> VersionInfo: ...
 
+    def replaces_docker(self) -> bool: ...
+
     def events(
         self, since_ns: int | None, until_ns: int | None, wanted: dict[str, list[str]], *, whole_names: bool = False
     ) -> EventStream:
@@ -55,6 +58,10 @@ class SystemBackend(Protocol):
 def routes(backend: SystemBackend) -> list[Route]:
     """The routes of this area."""
 
+    def reads_own_version(request: web.Request) -> bool:
+        """Programs written for earlier releases use API 1.24 or name no version, and expect Shoal's number."""
+        return version_of(request) < (1, 25) or (request[VERSION] is None and not backend.replaces_docker())
+
     async def ping(request: web.Request) -> web.Response:
         headers = {
             "Cache-Control": "no-cache, no-store, must-revalidate",
@@ -69,17 +76,19 @@ def routes(backend: SystemBackend) -> list[Route]:
 
     async def info(request: web.Request) -> web.Response:
         found = await backend.info()
+        if reads_own_version(request):
+            found.server_version = found.shoal_version
         if version_of(request) < (1, 25):
             names = [option.partition(",")[0].removeprefix("name=") for option in found.security_options]
             found.security_options = names
-            found.server_version = found.shoal_version
             found.driver_status = [entry for entry in found.driver_status if entry != SEVERAL_PLATFORMS]
         return reply(request, found)
 
     async def version(request: web.Request) -> web.Response:
         found = backend.version()
-        if version_of(request) < (1, 25):
-            found.version = next((each.version for each in found.components if each.name == "Shoal"), found.version)
+        named = {each.name: each for each in found.components}
+        if reads_own_version(request) and "Shoal" in named:
+            found.version = named["Engine"].version = named["Shoal"].version
         return reply(request, found)
 
     async def events(request: web.Request) -> web.StreamResponse:
@@ -93,10 +102,11 @@ def routes(backend: SystemBackend) -> list[Route]:
             wanted["scope"] = ["local"]  # older clients know no other scope
         stream = backend.events(since, until, wanted, whole_names=version_of(request) < (1, 25))
         try:
-            response = await raw_stream(request, "application/json")
+            kind = _stream_type(request.headers.get("Accept", ""))
+            response, separator = await raw_stream(request, kind), b"\x1e" * (kind == "application/json-seq")
             async for event in stream:
                 if event.is_known_to(version_of(request)):
-                    await response.write(to_json(request, event.known_to(version_of(request))) + b"\n")
+                    await response.write(separator + to_json(request, event.known_to(version_of(request))) + b"\n")
         finally:
             stream.close()
         return response
@@ -114,6 +124,14 @@ def routes(backend: SystemBackend) -> list[Route]:
         Route("GET", "/events", events),
         Route("POST", "/auth", auth),
     ]
+
+
+def _stream_type(accept: str) -> str:
+    """The format for a stream of JSON objects that the client prefers."""
+    offered = ("application/jsonl", "application/x-ndjson", "application/json-seq")
+    entries = [entry.replace(" ", "").lower().partition(";q=") for entry in accept.split(",")]
+    qualities = {kind: (quality or "1").rstrip("0.") for kind, _, quality in entries if kind in offered}
+    return max(filter(qualities.get, qualities), key=qualities.__getitem__, default="application/json")
 
 
 def _moment(request: web.Request, name: str) -> int | None:

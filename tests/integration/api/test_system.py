@@ -96,8 +96,8 @@ def test_version(api: Api) -> None:
     assert found["Version"] == info["ServerVersion"] == DOCKER_RELEASE
     assert shoal["Version"] == info["ShoalVersion"] == VERSION
     assert (shoal["Name"], info["ProductLicense"]) == ("Shoal", f"Shoal {VERSION}")
-    first = api.at("1.24")
-    assert first.ok("GET", "/version")["Version"] == first.ok("GET", "/info")["ServerVersion"] == VERSION
+    for earlier in (api.at("1.24"), api.at("")):
+        assert earlier.ok("GET", "/version")["Version"] == earlier.ok("GET", "/info")["ServerVersion"] == VERSION
     assert (found["MinAPIVersion"], found["Platform"]) == ("1.24", {"Name": "Shoal"})
     assert (engine["Name"], engine["Version"]) == ("Engine", found["Version"])
     assert engine["Details"]["ApiVersion"] == found["ApiVersion"] == NEWEST

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from api.wire.versions import DOCKER_RELEASE
 from daemon.version import banner, commit
 from lab.paths import ROOT
 from tests.integration.systemd import PROGRAM, Machine
@@ -96,6 +97,8 @@ def test_in_the_place_of_dockerd(machine: Machine) -> None:
     assert machine.run("systemctl", "is-active", "docker", "docker.socket") == "active\nactive\n"
     second = json.loads(machine.run("docker", "inspect", machine.run("docker", "create", "busybox", "true").strip()))[0]
     assert (second["HostConfig"]["LogConfig"]["Config"]["max-size"], second["Config"]["StopTimeout"]) == ("7m", 3)
+    unversioned = machine.run("curl", "-s", "--unix-socket", "/var/run/docker.sock", "http://localhost/version")
+    assert json.loads(unversioned)["Version"] == DOCKER_RELEASE
     assert " veth" in machine.run("ip", "link", "show", "master", "docker0")
     pid = machine.run("docker", "inspect", "-f", "{{.State.Pid}}", first).strip()
     assert re.search(rf"docker[/-]{first}", machine.run("cat", f"/proc/{pid}/cgroup"))

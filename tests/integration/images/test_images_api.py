@@ -87,6 +87,15 @@ class TestPull:
 
 
 class TestImages:
+    @pytest.mark.promise("1.53/images.inspect.response.Identity", "1.54/images.list.query.identity")
+    async def test_identity(self, client: Client, registry: RegistryServer) -> None:
+        name = await pull(client, registry, two_layers())
+        expected = {"Pull": [{"Repository": f"{registry.host}/app"}]}
+        assert (await client.ask("GET", f"/images/{name}/json", version="1.53"))[1]["Identity"] == expected
+        _, (item,) = await client.ask("GET", "/images/json?manifests=1&identity=1", version="1.54")
+        assert item["Manifests"][0]["ImageData"]["Identity"] == expected
+        assert (await client.ask("GET", "/images/json?identity=1", version="1.54"))[0] == 400
+
     @pytest.mark.promise("images.list.status.200", "images.list.query.digests", "images.list.b6",
                          "images.list.b4", "images.list.b14", "images.list.response.[].Id",
                          "images.list.response.[].RepoDigests[]", "images.list.response.[].Created",

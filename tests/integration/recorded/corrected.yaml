@@ -42,14 +42,14 @@
 - reason: A ping tells the newest version, whatever its path says; clients of today settle on it.
   answers: GET /v1.24/_ping
   now:
-    header api-version: '"1.51"'
+    header api-version: '"1.55"'
     header builder-version: '"1"'
     header swarm: '"inactive"'
 
 - reason: So does the answer that names it in its body.
   answers: GET /v1.24/version
   now:
-    ApiVersion: '"1.51"'
+    ApiVersion: '"1.55"'
 
 - reason: dockerd's words for more than one network.
   answers: POST /v1.24/containers/create (two networks)

@@ -57,6 +57,9 @@ class FakeSystem:
     def swarm_state(self) -> str:
         return "inactive"
 
+    def replaces_docker(self) -> bool:
+        return False
+
     def version(self) -> VersionInfo:
         return VersionInfo(
             version="1", api_version="1.24", git_commit="", go_version="py", min_api_version="1.24", build_time=""

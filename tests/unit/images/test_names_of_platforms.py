@@ -156,7 +156,7 @@ async def test_records_of_the_last_release(app: ImageService, host: Host) -> Non
 
 
 async def archive_of(images: ImageService, *wanted: str, layout: bool = True, platform: str = "") -> bytes:
-    return b"".join([piece async for piece in images.save(wanted, layout=layout, platform=platform)])
+    return b"".join([piece async for piece in images.save(wanted, layout=layout, only=[platform] if platform else [])])
 
 
 async def test_saved_and_loaded(app: ImageService) -> None:

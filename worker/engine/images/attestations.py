@@ -13,6 +13,7 @@ from urllib.parse import quote
 import msgspec
 
 from api.types.build import Attestation
+from api.types.image import AttestationStatement
 from worker.engine.images.manifest import OCI_CONFIG, OCI_MANIFEST, Descriptor
 from worker.engine.images.platforms import Platform
 from worker.engine.images.reference import Reference
@@ -94,6 +95,17 @@ def subject_of(entry: Descriptor) -> str:
 class _Statement(msgspec.Struct):
     predicate: msgspec.Raw
     kind: str = msgspec.field(name="predicateType")
+
+
+def listed(attached: Attached) -> list[AttestationStatement]:
+    """The statements of a manifest, as they are. Layers that are no statements are skipped."""
+    found = []
+    for layer in msgspec.json.decode(attached.manifest)["layers"]:
+        raw = attached.blobs[layer["digest"]]
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
+            kind = msgspec.json.decode(raw, type=_Statement).kind
+            found.append(AttestationStatement(descriptor=layer, predicate_type=kind, statement=msgspec.Raw(raw)))
+    return found
 
 
 def statements_in(attached: Attached) -> list[Attestation]:

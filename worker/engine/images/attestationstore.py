@@ -38,6 +38,10 @@ class TagTarget(msgspec.Struct, frozen=True):
             or (self.origin is not None and self.origin.is_more_than(only))
         )
 
+    def with_only(self, images: Collection[str]) -> TagTarget:
+        kept = {platform: image for platform, image in self.images.items() if image in images}
+        return TagTarget(kept, self.attestations, self.origin)
+
     def came(self, image: str) -> OriginalManifest | None:
         """The manifest that an image came with."""
         return self.origin.images.get(image) if self.origin is not None else None

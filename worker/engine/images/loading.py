@@ -7,6 +7,7 @@ last and tells the files apart. Invariant: files that belong to no image are rem
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -36,10 +37,10 @@ class Loader:
         self._store = store
 
     async def load(
-        self, body: AsyncIterator[bytes], report: Report, *, quiet: bool, platform: Platform | None = None
+        self, body: AsyncIterator[bytes], report: Report, *, quiet: bool, platforms: Sequence[Platform] = ()
     ) -> Sequence[str]:
         """Register every image of an archive; returns their ids. Raises InvalidArgument, and NotFound for an archive
-        with an image of another platform than `platform`."""
+        with an image of none of the `platforms`."""
         progress = silent if quiet else report
         early: _Early = {}
         try:
@@ -50,8 +51,8 @@ class Loader:
                     [image for _, image in same]
                     for _, same in groupby(enumerate(images), lambda each: each[1].index or each[0])
                 ]
-                if platform is not None:
-                    indexes = [_for_platform(each, platform) for each in indexes]
+                if platforms:
+                    indexes = [_for_platforms(each, platforms) for each in indexes]
                 loaded = [await self._load_index(each, early, progress, report) for each in indexes]
                 for each, identity in zip(indexes, loaded, strict=True):
                     await self._store.set_parent(identity, each[0].parent)
@@ -158,6 +159,15 @@ class Loader:
                 )
         await ingestion.add_layer(layer.digest, diff_id, _Progress(layer, report), ready)
         report(step("Loading layer", layer.size, layer.size, short_id(layer.digest)))
+
+
+def _for_platforms(images: Sequence[ArchivedImage], wanted: Sequence[Platform]) -> list[ArchivedImage]:
+    """Raises NotFound if there is no image for any of them."""
+    found: list[ArchivedImage] = []
+    for platform in wanted:
+        with contextlib.suppress(NotFound):
+            found += [image for image in _for_platform(images, platform) if not any(image is each for each in found)]
+    return found or _for_platform(images, wanted[0])
 
 
 def _for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[ArchivedImage]:

@@ -8,6 +8,7 @@ from typing import Any
 from worker.engine.images.layout import described_manifest
 from worker.engine.images.manifest import described
 from worker.engine.images.model import Index, platform_of
+from worker.engine.images.views import identity_of
 
 
 class Manifests:
@@ -22,17 +23,18 @@ class Manifests:
         for name, images in index.platforms.items():
             self._behind.setdefault(index.references[name], images)
 
-    def of(self, image: str) -> list[dict[str, Any]]:
+    def of(self, image: str, *, identity: bool = False) -> list[dict[str, Any]]:
         """An image that stands for a name comes with the name's other platforms."""
-        return [self._one(each) for each in self._behind.get(image, {"": image}).values()]
+        return [self._one(each, identity) for each in self._behind.get(image, {"": image}).values()]
 
-    def _one(self, image: str) -> dict[str, Any]:
+    def _one(self, image: str, with_identity: bool) -> dict[str, Any]:
         index, record = self._index, self._index.images[image]
         layers = index.layers_of(image)
         descriptor = described_manifest(image, self._config_size(image), layers)
         platform = described(platform_of(index.configs[image]))
         content = sum(layer.blob_size for layer in layers) + descriptor["size"]
         unpacked = index.size(record)
+        identity = identity_of(index, image) if with_identity else None
         return {
             "ID": descriptor["digest"],
             "Descriptor": {**descriptor, "platform": platform},
@@ -43,5 +45,6 @@ class Manifests:
                 "Platform": platform,
                 "Containers": sorted(index.holds.get(image, ())),
                 "Size": {"Unpacked": unpacked},
+                **({"Identity": identity} if identity else {}),
             },
         }

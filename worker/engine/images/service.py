@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.types.build import Attestation
 from api.types.image import (
+    AttestationStatement,
     ImageHistoryItem,
     ImageInspect,
     ImagePruneReport,
@@ -17,12 +18,14 @@ from api.types.image import (
     ImageSummary,
 )
 from worker.engine.images import views
+from worker.engine.images.attestations import listed
 from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.images.layout import MultiManifest, write_layout
+from worker.engine.images.layout import MultiManifest, described_manifest, write_layout
 from worker.engine.images.loading import Loader
 from worker.engine.images.manifestsummary import Manifests
-from worker.engine.images.model import Index
+from worker.engine.images.model import Index, platform_of
+from worker.engine.images.originalindex import attestations_again
 from worker.engine.images.platformmatch import image_for, name_with_platforms
 from worker.engine.images.platforms import wanted_platform
 from worker.engine.images.progress import Message, Report, drive
@@ -54,6 +57,7 @@ class ImageService:
         name: str = "",
         shared: bool = False,
         manifests: bool = False,
+        identity: bool = False,
     ) -> Sequence[ImageSummary]:
         """ "List Images"; see `views.list_images`."""
         now_ns = self.store.now_ns()
@@ -61,7 +65,7 @@ class ImageService:
         found = views.list_images(index, filters, every=every, name=name, now_ns=now_ns, shared=shared)
         if manifests:
             each = self._manifests()
-            found = [replace(image, manifests=each.of(image.id)) for image in found]
+            found = [replace(image, manifests=each.of(image.id, identity=identity)) for image in found]
         return [replace(image, containers=len(index.holds.get(image.id, ()))) for image in found]
 
     def _manifests(self) -> Manifests:
@@ -83,6 +87,21 @@ class ImageService:
         return views.image_history(index, image_for(index, name, platform) if platform else name)
 
     # --- names ---
+
+    async def attestations(self, name: str, platform: str = "") -> Sequence[AttestationStatement]:
+        """The in-toto statements about an image, as an archive has them. Raises NotFound."""
+        index = self.store.index
+        image = image_for(index, name, platform) if platform else index.get(name)
+        wanted = chosen(index, [name])
+        for reference in next(iter(wanted.values())) or index.references_of(image):
+            target = await self.store.statements.behind(index.reference(str(reference)))
+            came, where = target.came(image), platform_of(index.configs[image])
+            layers = [index.layers[chain] for chain in index.images[image].chains]
+            size = len(await self.store.config_bytes(image))
+            digest = (came.entry if came is not None else described_manifest(image, size, layers))["digest"]
+            if attached := attestations_again(came, digest, [reference], where, target.attestations.get(image, ())):
+                return [statement for each in attached for statement in listed(each)]
+        return []
 
     async def tag(self, name: str, repository: str, tag: str) -> None:
         """ "Tag an image into a repository". Raises NotFound, InvalidArgument."""
@@ -106,9 +125,10 @@ class ImageService:
 
     # --- archives ---
 
-    async def load(self, body: Body, report: Report, *, quiet: bool = False, platform: str = "") -> Sequence[str]:
-        """ "Load a tarball": register every image of an archive; returns their ids. `platform`: of all images."""
-        return await self._loader.load(body, report, quiet=quiet, platform=wanted_platform(platform))
+    async def load(self, body: Body, report: Report, *, quiet: bool = False, only: Sequence[str] = ()) -> Sequence[str]:
+        """ "Load a tarball": register every image of an archive; returns their ids. `only`: of these platforms."""
+        platforms = [platform for text in only if (platform := wanted_platform(text)) is not None]
+        return await self._loader.load(body, report, quiet=quiet, platforms=platforms)
 
     async def save(
         self,
@@ -117,21 +137,22 @@ class ImageService:
         layout: bool = False,
         named: Sequence[Reference] = (),
         platforms: Mapping[str, str] | None = None,
-        platform: str = "",
+        only: Sequence[str] = (),
         attestations: Mapping[str, Sequence[Attestation]] | None = None,
     ) -> AsyncIterator[bytes]:
         """ "Get a tarball": the archive of images by name or id, in pieces; with `layout` in the OCI layout, which has
         all platforms that a name stands for.
 
         `wanted`: see `select.chosen`. `named`: more tags for every image in the archive. `platforms`: the images of
-        several platforms to which the single image in `wanted` belongs. `platform`: only this one of each name.
+        several platforms to which the single image in `wanted` belongs. `only`: these platforms of each name.
         `attestations`: statements about these images, for a layout.
         Raises NotFound before the first piece.
         """
         index = self.store.index
         images = chosen(index, wanted)
-        if platform:
-            images = _only(index, images, platform)
+        selected = {image for platform in only for image in _only(index, images, platform)}
+        if only:
+            images = _only(index, images, only[0])
         records = {tag: index.reference(str(tag)) for tags in images.values() for tag in tags}
         images = {image: [*tags, *named] for image, tags in images.items()}
         behind: dict[Reference | None, TagTarget] = {}
@@ -151,7 +172,9 @@ class ImageService:
                 for image, references in images.items()
             }
             if layout:
-                several = {tag: each for tag, each in behind.items() if each.is_index and not platform}
+                several = {tag: each for tag, each in behind.items() if each.is_index and len(only) != 1}
+                if only:
+                    several = {tag: each.with_only(selected) for tag, each in several.items()}
                 known = dict(saved)
                 for each in several.values():
                     for image in each.images.values():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -83,6 +84,12 @@ def _summary(
     )
 
 
+def identity_of(index: Index, image: str) -> dict[str, Any] | msgspec.UnsetType:
+    """Only a registry gives an image a digest reference, so a tag cannot change this."""
+    repositories = sorted({reference.repository for reference in index.references_of(image) if reference.digest})
+    return {"Pull": [{"Repository": name} for name in repositories]} if repositories else msgspec.UNSET
+
+
 def inspect_image(index: Index, text: str, path_of: Callable[[str], Path]) -> ImageInspect:
     """ "Inspect an image". `path_of` gives the directory of a chain. Raises NotFound."""
     image = index.get(text)
@@ -95,6 +102,7 @@ def inspect_image(index: Index, text: str, path_of: Callable[[str], Path]) -> Im
         id=image,
         repo_tags=tags,
         repo_digests=digests,
+        identity=identity_of(index, image),
         parent=record.parent,
         comment=config.comment or (config.history[-1].comment if config.history else ""),
         created=config.created or msgspec.UNSET,

@@ -8,7 +8,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from api.types.container import ContainerSummary, MountPoint, Port, SummaryHostConfig, SummaryNetworks
+from api.types.container import ContainerSummary, HealthSummary, MountPoint, Port, SummaryHostConfig, SummaryNetworks
 from api.types.endpoint import PortBinding
 from base.clock import NS
 from worker.engine.containers.config.config import command_line
@@ -29,6 +29,8 @@ class _Shown(NamedTuple):
     status: str
     image: str
     linked: Sequence[str]
+    health: str
+    failing_streak: int
 
     def same(self, other: _Shown) -> bool:
         return self.record is other.record and self.sandbox is other.sandbox and self[2:] == other[2:]
@@ -46,8 +48,9 @@ class Summaries:
     ) -> ContainerSummary:
         """`linked`: further names of the container. Callers don't change the response."""
         record = container.record
-        status = status_text(record, self._deps.clock.now_ns(), health_of(container))
-        shown = _Shown(record, sandbox, self._deps.networks.edition, status, image, linked)
+        health, streak = health_of(container), container.health.streak if container.health is not None else 0
+        status = status_text(record, self._deps.clock.now_ns(), health)
+        shown = _Shown(record, sandbox, self._deps.networks.edition, status, image, linked, health, streak)
         known = self._known.get(container)
         if known is None or not known[0].same(shown):
             known = self._known[container] = shown, self._made(shown)
@@ -72,6 +75,7 @@ class Summaries:
             ),
             network_settings=SummaryNetworks(networks=seen_networks(record, sandbox, self._deps.networks)),
             mounts=[mount_point(mount) for mount in record.mounts],
+            health=HealthSummary(status=shown.health or "none", failing_streak=shown.failing_streak),
         )
 
 

@@ -291,7 +291,7 @@ def _prepare(
     bundle."""
     config, host_config, root = record.config, record.host_config, layout.merged(record.id)
     # Devices first: dockerd reports a missing device before a missing user.
-    devices, throttles = _devices(record), _throttles(throttled(host_config), host)
+    devices, throttles = _devices(record), device_throttles(throttled(host_config), host)
     passwd, group = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     identity = users.resolve(config.user, passwd, group, host_config.group_add or [])
     make_working_directory(record, root, remap)
@@ -351,7 +351,7 @@ def _devices(record: ContainerRecord) -> list[DeviceNode]:
     return [node for node in nodes if node.path not in replaced] + wanted
 
 
-def _throttles(wanted: dict[str, list[tuple[str, int]]], host: Host) -> dict[str, list[Throttle]]:
+def device_throttles(wanted: dict[str, list[tuple[str, int]]], host: Host) -> dict[str, list[Throttle]]:
     """Without the limits that this machine lacks: their devices need not be there."""
     return {
         name: [Throttle(node.major, node.minor, value) for node, value in ((device_node(path), n) for path, n in each)]

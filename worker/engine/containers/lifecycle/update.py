@@ -8,17 +8,20 @@ from typing import Any
 
 import msgspec
 
-from api.errors import Conflict
-from api.types.container import HostConfig, UpdateBody, WarningsResponse
+from api.errors import Conflict, InvalidArgument
+from api.types.container import DEVICE_LIMITS, HostConfig, UpdateBody, WarningsResponse
 from base import cpus
-from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok
+from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok, throttled
 from worker.engine.containers.config.restartpolicy import check_policy
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.oci import resources
+from worker.engine.containers.lifecycle.start import device_throttles
 from worker.engine.containers.states import Status
+from worker.engine.containers.store import Container
+from worker.engine.runtime import devicelimits
 from worker.engine.runtime.cgroups import find_groups
 from worker.engine.runtime.host import memory_nodes
-from worker.engine.runtime.spec import oci_resources, warnings
+from worker.engine.runtime.spec import Resources, Throttle, oci_resources, warnings
 
 _FIELDS = (
     "blkio_weight",
@@ -74,6 +77,8 @@ class Updater:
             # Only the changed limits cause warnings: users heard of the others when they were set.
             found += warnings(resources(merge(HostConfig(), body)), self._deps.host)
             try:
+                if throttled(after) != throttled(before):
+                    found += await self._deps.disk.run(self._change_devices, container, after)
                 if container.running and _limits(after) != _limits(before):
                     await self._deps.runtime.update(container.id, oci_resources(resources(after), self._deps.host))
                     await self._deps.disk.run(
@@ -84,11 +89,26 @@ class Updater:
                 self._deps.events.publish("container", "update", container.id, container.attributes())
         return WarningsResponse(warnings=found)
 
+    def _change_devices(self, container: Container, after: HostConfig) -> list[str]:
+        """Returns warnings. Blocking. Raises InvalidArgument."""
+        host, wanted = self._deps.host, throttled(after)
+        new = device_throttles(wanted, host)
+        if cgroup := self._deps.runtime.cgroup(container.record.pid if container.running else 0):
+            groups, old = find_groups(cgroup), device_throttles(throttled(container.record.host_config), host)
+            try:
+                devicelimits.change(groups, old, new)
+            except OSError as error:
+                with contextlib.suppress(OSError):
+                    devicelimits.change(groups, new, old)
+                raise InvalidArgument(f"cannot limit the devices of container {container.id}: {error}") from None
+        return warnings(Resources(throttles={name: [Throttle(0, 0, 0)] for name in wanted}), host)
+
 
 def merge(host: HostConfig, body: UpdateBody) -> HostConfig:
     """The host configuration with the fields of the body. The caller has checked the restart policy. Raises
     Conflict."""
     changes: dict[str, Any] = {name: getattr(body, name) for name in _FIELDS if getattr(body, name)}
+    changes |= {name: getattr(body, name) for name in DEVICE_LIMITS if getattr(body, name) is not None}
     if body.pids_limit is not None:
         changes["pids_limit"] = body.pids_limit
     for name, value in (("CPU Period", "cpu_period"), ("CPU Quota", "cpu_quota")):

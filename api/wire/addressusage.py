@@ -1,0 +1,29 @@
+"""How many addresses of a network's subnets are in use (`Status` of a network, since API 1.52). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from ipaddress import ip_address, ip_network
+
+from api.types.network import IPAMStatus, Network, NetworkStatus, SubnetStatus
+
+COUNT_MAX = (1 << 64) - 1
+
+
+def status(network: Network, assigned: Iterable[str] = ()) -> NetworkStatus:
+    """`assigned`: addresses besides those of the network's containers, with or without a prefix length."""
+    own = [text for each in network.containers.values() for text in (each.ipv4_address, each.ipv6_address)]
+    used = {ip_address(text.partition("/")[0]) for text in (*own, *assigned) if text}
+    subnets = {}
+    for config in network.ipam.config or []:
+        if not config.subnet:
+            continue
+        subnet = ip_network(config.subnet, strict=False)
+        dynamic = ip_network(config.ip_range, strict=False) if config.ip_range else subnet
+        reserved = [config.gateway, *(config.auxiliary_addresses or {}).values()]
+        taken = {each for each in (*used, *map(ip_address, filter(None, reserved))) if each in subnet}
+        if subnet.num_addresses > 2:
+            taken |= {subnet.network_address, subnet.broadcast_address}
+        free = dynamic.num_addresses - sum(each in dynamic for each in taken)
+        subnets[config.subnet] = SubnetStatus(in_use=len(taken), available=min(free, COUNT_MAX))
+    return NetworkStatus(ipam=IPAMStatus(subnets=subnets))
