@@ -24,7 +24,8 @@ import msgspec
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from daemon.hosts import DEFAULT_HOST
 
-PREFIX: Final = "/v1.51"
+PREFIX: Final = "/v1.55"
+"""Older daemons refuse this version. They would ignore `WaitForAttach`."""
 TIMEOUT_S: Final = 120.0
 EXIT_S: Final = 2.0
 """Time for `dial-stdio` to exit after its connection has closed."""
@@ -189,6 +190,6 @@ def _error(status: int, content: bytes) -> ShoalError:
         message = str(msgspec.json.decode(content, type=dict).get("message", ""))
     except msgspec.DecodeError:
         message = content.decode(errors="replace").strip()
-    if message == "page not found":
+    if message == "page not found" or "is too new" in message:
         return InvalidArgument("the daemon is not Shoal, or is older than this command: upgrade and restart it")
     return {404: NotFound, 503: Unavailable}.get(status, InvalidArgument)(message)

@@ -108,7 +108,7 @@ class Project:
         return next((value for key, _, value in lines if key == name), None)
 
     def is_project_path(self, source: str) -> bool:
-        """Whether the path is in the project's directory, or the file gives it as a relative path."""
+        """Whether the path is in the project's directory, or the file gives it relative to that or to `~`."""
         path = Path(os.path.realpath(source))
         inside = self.directory != Path("/") and path.is_relative_to(os.path.realpath(self.directory))
         return inside or path in self._relative_sources
@@ -119,4 +119,5 @@ class Project:
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
         sources = [mount["source"] for mount in mounts if mount.get("type") == "bind"]
-        return {Path(os.path.realpath(self.directory / each)) for each in sources if not each.startswith(("/", "~"))}
+        relative = [os.path.expanduser(each) for each in sources if not each.startswith("/")]
+        return {Path(os.path.realpath(self.directory / each)) for each in relative}

@@ -30,7 +30,7 @@ from api.types.swarm import (
     TaskSpec,
     UpdateConfig,
 )
-from api.wire import publishing, runoptions
+from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
 from daemon.commands.deploy.container import container_spec
 from daemon.commands.deploy.document import Section
@@ -45,7 +45,6 @@ _WITHOUT_EFFECT: Final = {
     "develop": "only `docker compose watch` uses it",
     "external_links": "services on a common network find each other by name",
     "cpu_shares": "use deploy.resources.reservations.cpus",
-    "mem_swappiness": "the node's setting applies",
 }
 _UNSUPPORTED: Final = {
     "volumes_from": "mount the same named volume in both services",
@@ -163,6 +162,7 @@ def _resources(service: Section) -> ResourceRequirements:
     quota = max(service.number("cpu_quota"), 0) / (service.number("cpu_period") or 100_000)
     generic = [each.section("discrete_resource_spec") for each in reservations.sections("generic_resources")]
     return ResourceRequirements(
+        memory_swappiness=service.optional_integer("mem_swappiness"),
         limits=Resources(
             nano_cpus=round(limits.number("cpus", service.number("cpus", quota)) * NS),
             memory_bytes=max(limits.size("memory"), service.size("mem_limit")),
@@ -278,7 +278,7 @@ def _can_overlap(spec: ServiceSpec) -> bool:
         or runoptions.wanted(spec.labels)
         or (task.placement is not None and task.placement.max_replicas)
     )
-    return spec.on_mesh and not exclusive
+    return (spec.on_mesh or httplabels.HOST in spec.labels) and not exclusive
 
 
 def _update_config(config: Section, failure_action: str, order: str) -> UpdateConfig:

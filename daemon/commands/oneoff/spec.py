@@ -12,7 +12,6 @@ from api.types.swarm import (
     HealthCheck,
     Placement,
     ReplicatedService,
-    ResourceRequirements,
     RestartPolicy,
     ServiceMode,
     ServiceSpec,
@@ -65,7 +64,7 @@ def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: st
         task,
         container_spec=container,
         restart_policy=RestartPolicy(condition="none"),
-        resources=ResourceRequirements(limits=task.resources.limits) if task.resources is not None else None,
+        resources=replace(task.resources, reservations=None) if task.resources is not None else None,
         placement=Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement,
         networks=[replace(attachment, aliases=[]) for attachment in task.networks],
     )

@@ -242,7 +242,7 @@ def test_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
     (tmp_path / "ssh").mkdir()
     host = SshHost(api, tmp_path / "ssh")
     project.write(SHOP)
-    project.prefix = ["nsenter", "-t", str(api.pid), "--net"]
+    project.prefix = ["nsenter", "-t", str(api.pid), "--net", "unshare", "--user"]  # the client is not root
     local = dict(project.environment)
     project.environment = local | {
         "PATH": f"{tmp_path}/ssh/bin:{local['PATH']}",
@@ -252,6 +252,6 @@ def test_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
         project.deploy("far")
         done = project.shoald("run", "far_web", "--", "sh", "-c", "cat - /etc/motd; exit 4", stdin=b"in ")
         assert (done.returncode, done.stdout) == (4, b"in hello\n"), done
-        project.replace("compose.yaml", "./motd:/etc/motd:ro", "./web:/www")
-        assert "is on this machine, not on the swarm's nodes" in project.deploy("far", status=1)
+        project.replace("compose.yaml", '"./motd:/etc/motd:ro"', '"./web:/a", "../up:/b", "~/home:/c", "/etc:/d"')
+        assert project.deploy("far", status=1).count("is on this machine, not on the swarm's nodes") == 3
     assert "Connection refused" in project.deploy("far", status=1)

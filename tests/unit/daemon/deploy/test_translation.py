@@ -118,6 +118,9 @@ def test_tasks_overlap_only_where_that_is_safe() -> None:
     specs = [spec_of(ports=port), spec_of(), spec_of(ports=port, volumes=volume)]
     assert [spec.update_config and spec.update_config.order for spec in specs] == ["start-first", *["stop-first"] * 2]
     assert [spec.labels.get("shoal.volumes") for spec in specs] == [None, None, "stay"]
+    site = spec_of(labels={"shoal.http.host": "example.test", "shoal.http.port": "80"})
+    assert site.update_config is not None
+    assert site.update_config.order == "start-first"
 
 
 def test_only_local_volumes_count_as_shared() -> None:
