@@ -123,7 +123,8 @@ virtlogd --daemon
 libvirtd --daemon
 timeout 120 sh -c 'until virsh -q -c qemu:///system version >/dev/null 2>&1; do sleep 0.2; done'
 echo ready
-exec sleep infinity
+sleep infinity &
+wait # as process 1 this shell reaps orphans: libvirtd waits for each qemu that it has probed to disappear
 """
 BOX = """
 Vagrant.configure("2") do |config|
