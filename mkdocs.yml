@@ -13,6 +13,7 @@ nav:
       - switching.md
       - images.md
       - https.md
+      - volumes.md
       - availability.md
       - draining.md
       - service-options.md
@@ -47,6 +48,7 @@ nav:
       - design/failover.md
       - design/ipv6.md
       - design/http-proxy.md
+      - design/volumes.md
       - design/raft.md
       - releasing.md
       - DEPENDENCIES.md

@@ -54,6 +54,14 @@ POINTS = frozenset(
         "image.synced",
         "plugin.mounted",
         "plugin.running",
+        "copy.planned",
+        "copy.served",
+        "copy.frozen",
+        "copy.received",
+        "copy.complete",
+        "copy.restored",
+        "copy.created",
+        "copy.installed",
     }
 )
 

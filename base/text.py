@@ -65,3 +65,12 @@ def size(text: str, *, base: int = 1024) -> int | None:
     unit: int = base ** " kmgtp".index(match[3].lower() or " ")
     found: int = int(match[1] + fraction) * unit // 10 ** len(fraction)
     return found if found <= SIZE_MAX else None
+
+
+def human_size(count: float) -> str:
+    """Bytes as the docker CLI shows them: `1.5GB`."""
+    for unit in ("B", "kB", "MB", "GB", "TB"):
+        if count < 999.5:
+            return f"{count:.3g}{unit}"
+        count /= 1000
+    return f"{count:.3g}PB"

@@ -67,6 +67,10 @@ def main() -> int:
     commits = commands.add_parser("commits", help="commits per second of three managers, beside etcd 3.4")
     commits.add_argument("--seconds", type=float, default=8, help="each figure (default 8)")
     commits.add_argument("--idle", type=float, default=20, help="seconds of watching idle managers (default 20)")
+    volumes = commands.add_parser("volumes", help="moves, backups and standby copies of PostgreSQL, beside plain rsync")
+    volumes.add_argument("--size", type=int, default=2000, help="megabytes of the database (default 2000; 0: none)")
+    volumes.add_argument("--files", type=int, default=1_000_000, help="of another volume (default 1,000,000; 0: none)")
+    volumes.add_argument("--turns", type=int, default=3, help="of each figure (default 3)")
     store = commands.add_parser("store", help="snapshot and restore of a full store, memory of an object")
     store.add_argument("--objects", type=int, default=100_000)
     arguments = parser.parse_args()
@@ -89,6 +93,7 @@ def main() -> int:
     from benchmarks import stack as stack_benchmark
     from benchmarks import start as start_benchmark
     from benchmarks import store as store_benchmark
+    from benchmarks import volumes as volumes_benchmark
     from lab.paths import LabError
 
     try:
@@ -102,6 +107,8 @@ def main() -> int:
             distribution_benchmark.run(
                 turns=arguments.turns, size_mb=arguments.size, rate_mbit=arguments.rate, large_mb=arguments.memory
             )
+        elif arguments.what == "volumes":
+            volumes_benchmark.run(size_mb=arguments.size, files=arguments.files, turns=arguments.turns)
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":

@@ -33,6 +33,7 @@ from api.server.routers import (
     service,
     service_logs,
     swarm,
+    swarm_volume,
     system,
     task,
     task_container,
@@ -61,6 +62,7 @@ from daemon.swarm.tunnelapi import TunnelApi
 from daemon.swarmwide.api import SwarmWideApi
 from daemon.system import System
 from daemon.ui.embedded import EmbeddedUi
+from daemon.volumes.loader import SwarmVolumes
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins
@@ -89,16 +91,17 @@ class Daemon:
         self._tunnel_api = TunnelApi(self._engine, authz)
         self._images = SwarmImages(self._engine, config)
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
+        self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
         self._swarm = Swarm(
             config,
             task_engine(
                 self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
             ),
-            lambda: remove_task_containers(self._engine),
+            self._after_leaving,
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
-            [self._images.run, swarm_wide.run],
+            [self._images.run, swarm_wide.run, self._volumes.run],
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
@@ -125,6 +128,7 @@ class Daemon:
             *volume.routes(self._engine.volumes),
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
+            *swarm_volume.routes(self._volumes.api),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
             *httpproxy.routes(self._swarm),
@@ -154,6 +158,8 @@ class Daemon:
             stack.push_async_callback(self._end_containers)
             await self._self_test.clean_up()
             stack.push_async_callback(self._self_test.close)
+            await self._volumes.start_up()
+            stack.push_async_callback(self._volumes.close)
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             stack.push_async_callback(self._app.close)
@@ -171,6 +177,10 @@ class Daemon:
             stack.push_async_callback(self._gc.close)
             stack.callback(forget_sockets, self._config, self._sockets)
             self._open = stack.pop_all()
+
+    async def _after_leaving(self) -> None:
+        await remove_task_containers(self._engine)
+        self._volumes.clean_up(in_swarm=False)
 
     async def _report_metrics(self, stack: contextlib.AsyncExitStack) -> None:
         from daemon.metrics.engine import Metrics  # late: most daemons do without the library

@@ -79,7 +79,9 @@ from manager.overview.watch import OverviewWatch
 from manager.scheduler.loop import Scheduler
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.store.view import View
 from manager.tunnels import Tunnels
+from manager.volumes.loop import VolumeController
 from raft.errors import LogRolledBack, NotLeader
 from raft.node import RaftConfig, RaftNode
 from raft.storage.highwater import mark_as_rolled_back
@@ -163,6 +165,15 @@ class Manager:
     def node_health(self) -> NodeHealth:
         """Raises Unavailable until `run` has come so far."""
         return self._running().node_health
+
+    async def execute(self, operation: ops.Operation) -> Any:
+        """Run an operation on the leader. Raises its error, or Unavailable."""
+        return await self._running().link.execute(operation)
+
+    async def current_view(self) -> View:
+        """The store with everything that was acknowledged before the call. Raises Unavailable."""
+        await self._running().link.read_barrier()
+        return self.store.view()
 
     def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
@@ -325,8 +336,13 @@ class Manager:
         link = LeaderLink(raft, self._channel, self._heard_of_move)
         settling = Convergence(self.store).handlers(writes.handlers())
         keepers = {**RootKeeper(self.store).handlers(), **DependencyMutations(self.store).handlers()}
-        dispatcher = Dispatcher(self.store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader)
+        dispatcher = Dispatcher(
+            self.store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
+        )
+        volumes = VolumeController(self.store, dispatcher.notify)
+        dispatcher.volume_orders = volumes.orders
         ours: ops.Handlers = {
+            **volumes.handlers(),
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: dispatcher.get_usage,
             **HttpSettings(self.store).handlers(),
@@ -350,6 +366,7 @@ class Manager:
             node_health,
             overview_watch,
             tunnels,
+            volumes,
         )
 
     def _handlers(self, parts: _Parts) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
@@ -359,6 +376,7 @@ class Manager:
             **parts.ca.handlers(),
             **parts.tunnels.handlers(),
             **ImageDirectory(self.store).handlers(),
+            **parts.volumes.rpc_handlers(),
             RAFT_JOIN: (MANAGERS, self._join),
             RAFT_LEAVE: (MANAGERS, self._leave),
             CONTROL_CALL: (MANAGERS, parts.link.serve),
@@ -375,6 +393,7 @@ class Manager:
             "timekeeper": CronLoop(self.store).run,
             "scaler": Scaler(self.store, parts.dispatcher).run,
             "follower": ConfigRollout(self.store).run,
+            "volumes": parts.volumes.run,
             "reaper": Reaper(self.store).run,
             "dispatcher": parts.dispatcher.run,
             "membership": parts.membership.run,
@@ -556,6 +575,7 @@ class _Parts(msgspec.Struct, frozen=True):
     node_health: NodeHealth
     overview_watch: OverviewWatch
     tunnels: Tunnels
+    volumes: VolumeController
 
 
 class _LateHandler(grpc.GenericRpcHandler):  # type: ignore[misc]

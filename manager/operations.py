@@ -16,6 +16,8 @@ from api.types.secret import DependencySpec, Kind
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
+from api.types.volumeorders import TransferRequest
+from api.types.volumesets import VolumeSet
 
 
 class Operation(Record, frozen=True, kw_only=True):
@@ -148,6 +150,17 @@ class RequestTunnel(Operation, frozen=True, kw_only=True):
     order: TunnelRequest
 
 
+class TransferVolumes(Operation, frozen=True, kw_only=True):
+    request: TransferRequest
+    dry_run: bool = False
+
+
+class BackUpVolumes(Operation, frozen=True, kw_only=True):
+    ref: str
+    slot: int = 0
+    """0: all slots."""
+
+
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""
 
@@ -192,6 +205,8 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "GetInternalCa": (GetInternalCa, str),
     "GetMembers": (GetMembers, Members),
     "GetUses": (GetUsage, Usages),
+    "TransferVolumes": (TransferVolumes, VolumeSet),
+    "BackUpVolumes": (BackUpVolumes, None),
     "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name

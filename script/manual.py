@@ -94,6 +94,15 @@ def commands() -> list[Program]:
     ]
 
 
+def with_subcommands() -> Iterator[Program]:
+    for name, command in sorted(COMMANDS.items()):
+        parser = _parser_of(partial(command.run, ["--help"]))
+        yield _program(f"shoald {name}", parser)
+        for action in parser._actions:
+            if isinstance(action, argparse._SubParsersAction):
+                yield from (_program(f"shoald {name} {word}", each) for word, each in action.choices.items())
+
+
 def reference() -> Iterator[str]:
     def cell(text: str) -> str:
         return text.replace("|", "\\|")
@@ -101,7 +110,7 @@ def reference() -> Iterator[str]:
     yield "# Commands and flags\n"
     yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/commands.md -->\n"
     yield "`shoald` without a command runs the daemon. For everything else, use the docker CLI.\n"
-    for program in commands():
+    for program in with_subcommands():
         yield f"## {program.name}\n\n{program.description}\n\n```\n{program.usage}\n```\n"
         yield "| argument | description |\n|---|---|"
         yield from (f"| `{cell(each.usage)}` | {cell(each.help)} |" for each in program.arguments)
@@ -126,7 +135,7 @@ def man() -> Iterator[str]:
     yield ".SH DESCRIPTION\nWithout a command, shoald runs the daemon, which serves the Docker Engine API.\n.SH OPTIONS"
     yield from options(daemon())
     yield ".SH COMMANDS"
-    for program in commands():
+    for program in with_subcommands():
         yield f".SS {roff(program.usage)}\n{roff(program.description)}"
         yield from options(program)
     yield ".SH FILES\n.TP\n/etc/shoal/daemon.json\nSettings.\n.TP\n/var/lib/shoal\nImages, containers, volumes, swarm."

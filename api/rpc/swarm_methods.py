@@ -43,6 +43,7 @@ from api.types.imagetransfer import (
 from api.types.logs import LogsMessage, LogsPublish, LogsTaken, LogsWanted
 from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import TunnelReceive, TunnelReceived, TunnelSend, TunnelSent
+from api.types.volumeorders import VolumeReport, VolumeReported
 
 WORKER: Final = "swarm-worker"
 MANAGER: Final = "swarm-manager"
@@ -78,6 +79,7 @@ TUNNEL_RELAY: Final = Method("/shoal.Tunnels/Relay", RelayRequest, RelayResponse
 IMAGES_LOCATE: Final = Method("/shoal.Images/Locate", WantedImage, ImageSources)
 IMAGES_ACCESS: Final = Method("/shoal.Images/CheckAccess", ImageAccessRequest, ImageAck)
 IMAGES_NEEDED: Final = Method("/shoal.Images/Needed", NeededImagesRequest, NeededImages)
+VOLUMES_REPORT: Final = Method("/shoal.Volumes/Report", VolumeReport, VolumeReported)
 
 CA_GET_ROOT: Final = Method("/shoal.CA/GetRootCA", GetRootCARequest, GetRootCAResponse)
 CA_ISSUE: Final = Method("/shoal.CA/IssueCertificate", IssueCertificateRequest, IssueCertificateResponse)

@@ -15,6 +15,7 @@ from api.types.secret import Dependency
 from api.types.swarm import NetworkSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage, TaskUsage
+from api.types.volumeorders import VolumeOrders
 
 
 class SessionRequest(Record, frozen=True, kw_only=True):
@@ -43,6 +44,8 @@ class SessionMessage(Record, frozen=True, kw_only=True):
     """The current requests for logs of the node's tasks."""
     tunnels: list[TunnelRequest] = msgspec.field(name="visits", default_factory=list)
     """Managers to be called by the node."""
+    volumes: VolumeOrders | None = None
+    """None: the node keeps its last orders."""
 
 
 class AttachRequest(Record, frozen=True, kw_only=True):
@@ -86,6 +89,8 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """The resource usage of the node's host; None from nodes of an older release, and before the first metrics."""
     tasks: dict[str, TaskUsage] = {}
     """The resource usage of tasks, for the services that the last response named."""
+    lease: bool = False
+    """The node has exclusive tasks, and asks for a lease (`api.types.lease`)."""
 
 
 class HeartbeatResponse(Record, frozen=True, kw_only=True):
@@ -94,6 +99,8 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     """The manager's clock; 0 from managers of an older release."""
     measure: list[str] = []
     """Services whose task usage the next heartbeats must report."""
+    lease: bool = False
+    """The lease is granted."""
 
 
 class TaskStatusUpdate(Record, frozen=True, kw_only=True):

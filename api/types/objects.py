@@ -224,6 +224,26 @@ class CanaryStatus(Record, frozen=True, kw_only=True):
     """The recent values of `shoal.promote`, oldest first."""
 
 
+class BackupStatus(Record, frozen=True, kw_only=True):
+    """The state of `shoal.backup` for one slot (`manager.volumes.backups`)."""
+
+    since: int = 0
+    """When the slot got the label."""
+    run_id: str = ""
+    """Of the backup that is under way."""
+    node_id: str = ""
+    started_at: int = 0
+    copied_bytes: int = 0
+    total_bytes: int = 0
+    snapshot: str = ""
+    """The ID of the last snapshot; the next two fields describe it."""
+    taken_at: int = 0
+    freeze_ns: int = 0
+    error: str = ""
+    """Why the last backup failed."""
+    failed_at: int = 0
+
+
 class SlotStatus(Record, frozen=True, kw_only=True):
     """What a slot remembers beyond its tasks (`manager.labels.homes`)."""
 
@@ -234,6 +254,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     """The node on which a task of the slot started last."""
     home_since: int = 0
     """The creation time of the first task that started there."""
+    backup: BackupStatus | None = None
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

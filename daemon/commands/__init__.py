@@ -29,6 +29,7 @@ COMMANDS = {
     "status": Command("show rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),
     "promote": Command("update all tasks of a service to the spec of its canary", "status:promote"),
     "http": Command("show and configure the HTTP proxy and its certificates", "httpproxy:main"),
+    "volume": Command("list, move, back up and restore volumes; fail over to a standby copy", "volume:main"),
     "ca": Command("show or rotate the swarm's root CA", "rootca:main"),
     "backup": Command("back up the swarm's state to an encrypted file", "backup:run_backup"),
     "restore": Command("restore a swarm from a backup", "backup:run_restore"),

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument, Unavailable
-from daemon.commands.unixhttp import UnixConnection
+from daemon.commands.unixhttp import TIMEOUT_S, UnixConnection
 from daemon.hosts import split_host
 
 
@@ -20,9 +20,9 @@ def socket_of(host: str) -> Path:
     return Path(path)
 
 
-def request(socket: Path, method: str, path: str, body: object = None) -> bytes:
+def request(socket: Path, method: str, path: str, body: object = None, timeout_s: float | None = TIMEOUT_S) -> bytes:
     """The body of the response. Raises InvalidArgument with the daemon's message, Unavailable without a response."""
-    connection = UnixConnection(str(socket))
+    connection = UnixConnection(str(socket), timeout_s)
     try:
         data = None if body is None else msgspec.json.encode(body)
         connection.request(method, path, data, {} if data is None else {"Content-Type": "application/json"})

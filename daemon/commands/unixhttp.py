@@ -11,7 +11,7 @@ TIMEOUT_S = 60.0
 class UnixConnection(http.client.HTTPConnection):
     """A connection to a daemon's socket."""
 
-    def __init__(self, path: str, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(self, path: str, timeout_s: float | None = TIMEOUT_S) -> None:
         super().__init__("shoald", timeout=timeout_s)
         self._path = path
 

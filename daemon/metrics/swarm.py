@@ -12,6 +12,7 @@ from api.errors import ShoalError
 from api.types.objects import Node, Service, SwarmNetwork, TaskState
 from daemon.metrics.families import histogram
 from daemon.metrics.httpproxy import http_proxy_metrics
+from daemon.metrics.volumes import volume_metrics
 from daemon.swarm.swarm import Swarm
 
 if TYPE_CHECKING:
@@ -58,6 +59,7 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     if raft.is_leader:  # an alert for each problem, and not for each manager
         yield _problems(manager)
         yield from http_proxy_metrics(manager.store.view(), manager.dispatcher.usages())
+        yield from volume_metrics(manager.store.view())
     yield GaugeMetricFamily(
         "shoal_store_index",
         "The index of the log up to which this manager's store stands",

@@ -135,6 +135,7 @@ class SwarmMember:
             usage=HostStats(directory, engine.http_proxy_usage),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
+            lease_file=spare.with_name("lease"),
             accept_peer=self.peers.accept_relayed,
         )
         self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)

@@ -18,6 +18,7 @@ _READS = (
     f"containers/task/{_REF}/(json|stats|top)",
     "images/json",
     "volumes",
+    "swarm/volumes",
     f"networks(/{_REF})?",
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",

@@ -244,6 +244,10 @@ class Control:
         """As `manager.labels.revisions.effect`."""
         return revisions.effect(self._store.view(), before, after)
 
+    def require_level(self, level: int, feature: str) -> None:
+        """Raises NotSupported unless all managers have the level."""
+        self._check_level(Need(level, feature))
+
     def _check_level(self, needed: Need) -> None:
         """Raises NotSupported for a need above the level of any manager. Checked before the call to the leader, whose
         own level may be too low."""

@@ -8,7 +8,7 @@ from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, Waiting
 from api.wire.hints import hint
 from base.clock import NS
-from manager.labels.definitions import STAY, VOLUMES
+from manager.labels.definitions import STAY, VOLUMES, is_pinned
 
 _STEPS = {
     TaskState.NEW: "it gets its addresses and ports",
@@ -42,7 +42,7 @@ def _given_up(last: Task) -> Waiting | None:
         return None
     again = f"docker service update --force {last.service_name} starts it anew"
     volumes = writable_local_volumes(last.spec.container_spec.mounts)
-    if volumes and last.labels.get(VOLUMES) != STAY:
+    if volumes and not is_pinned(last.labels):
         again = (
             f"docker service update --force --label-add {VOLUMES}={STAY} {last.service_name} restarts it on the node "
             f"that has its volume {volumes[0]}"

@@ -90,6 +90,13 @@ def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
     return _of_cronjob(labels) if is_labelled(labels) else None
 
 
+def parse(name: str, text: str, zone_name: str, zone: str) -> CronSchedule:
+    """A cron expression or `@every 1h` in another label. Raises InvalidArgument naming the label."""
+    if text.strip().startswith(_EVERY):
+        return CronSchedule(text, interval=_interval(name, text.strip()))
+    return CronSchedule(_times(name, text), _zone(zone_name, zone))
+
+
 def is_labelled(labels: Mapping[str, str]) -> bool:
     """Whether the labels ask for a schedule, valid or not."""
     return SCHEDULE in labels or labels.get(f"{CRONJOB}enable", "").lower() in ("true", "t", "1")

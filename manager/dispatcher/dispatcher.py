@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Collection, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from typing import Any
 
 import msgspec
@@ -35,6 +35,7 @@ from api.types.dispatch import (
 )
 from api.types.objects import Node, NodeDescription, NodeState, NodeStatus
 from api.types.usage import TaskUsage
+from api.types.volumeorders import VolumeOrders
 from base.clock import NS
 from ca.rotation import trusted
 from manager.cluster.roles import role_now
@@ -78,12 +79,16 @@ class Dispatcher:
         not_leader: Callable[[], errors.Unavailable],
         rival_addr: Callable[[], str] = str,
         previous_leader: Callable[[], tuple[int, float] | None] = lambda: None,
+        confirm_quorum: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         """
         Args:
             rival_addr: the leader of the old swarm, if this swarm was forced beside it.
             previous_leader: see `RaftNode.previous_leader`.
+            confirm_quorum: raises Unavailable unless this manager still leads.
         """
+        self._confirm_quorum = confirm_quorum
+        self.volume_orders: Callable[[str], VolumeOrders | None] = lambda node_id: None
         self._previous_leader = previous_leader
         self._rival_addr = rival_addr
         self._store = store
@@ -138,6 +143,10 @@ class Dispatcher:
                 self._changes = None
                 self._sessions.end_all(self._not_leader())
                 self.logs.end_all(self._not_leader())
+
+    def notify(self, node_ids: Iterable[str]) -> None:
+        """The session messages of these nodes may have changed."""
+        self._notified.wake(node_ids)
 
     def sessions(self) -> int:
         """Number of nodes with a session."""
@@ -220,7 +229,10 @@ class Dispatcher:
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
             session.clone_addr = ""
+        if request.lease and self._confirm_quorum is not None:
+            await self._confirm_quorum()
         return HeartbeatResponse(
+            lease=request.lease,
             period_ns=self._period_ns(),
             now_ns=self._store.clock.now_ns(),
             measure=self._measured_on(peer.node_id),
@@ -405,6 +417,7 @@ class Dispatcher:
             role=role,
             logs=self.logs.requests(session),
             tunnels=self.tunnel_requests.requests(session.node_id),
+            volumes=self.volume_orders(session.node_id),
         )
 
     def _swarm_facts(self) -> SessionMessage:

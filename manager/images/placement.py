@@ -10,9 +10,11 @@ from typing import Final
 from api.types.imagetransfer import NeededImages, NeededImagesRequest, WantedImage
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import PinnedImage, TaskSpec
+from api.types.volumesets import VolumeSet
 from manager.labels.canary import specs_in_use
 from manager.spec.peers import has_peer_channel
 from manager.store.view import View
+from manager.volumes.membership import services_of
 
 COPIES: Final = 2
 """Of each pinned image, whether tasks run it or not."""
@@ -58,7 +60,14 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     """A node may have the images of its unfinished tasks, and those that it has to keep."""
     if any(uses(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
         return True
-    return node_id in keepers_of(view, image)
+    return node_id in keepers_of(view, image) or any(uses(each, image) for each in _arriving(view, node_id))
+
+
+def _arriving(view: View, node_id: str) -> Iterator[TaskSpec]:
+    """Of the services whose volumes are moving to the node, which gets their images before their tasks stop."""
+    for each in view.all(VolumeSet):
+        if each.transfer is not None and each.transfer.target == node_id:
+            yield from (service.spec.task_template for service, _ in services_of(view, each))
 
 
 def keepers_of(view: View, image: WantedImage) -> list[str]:

@@ -7,9 +7,10 @@ from typing import Final
 
 from api.errors import InvalidArgument
 from api.types.swarm import ServiceSpec
-from base.clock import NS, parse_duration
+from base.clock import NS
 from base.text import whole
 from manager.cron import schedule as cron
+from manager.labels.definitions import duration
 
 MIN_AVAILABLE: Final = "shoal.min-available"
 """On a service: a drain, a constraint or rebalancing stops no task if fewer than this many would serve."""
@@ -35,7 +36,7 @@ def check_min_available(spec: ServiceSpec) -> None:
 def check_drain_timeout(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for anything but a duration of up to a week."""
     text = spec.labels.get(DRAIN_TIMEOUT)
-    if text is not None and _duration(text) is None:
+    if text is not None and duration(text, TIMEOUT_MAX_NS) is None:
         raise InvalidArgument(
             f"label {DRAIN_TIMEOUT}: {text!r} is not a duration from 0s to 168h. Example: {DRAIN_TIMEOUT}=10m"
         )
@@ -46,13 +47,5 @@ def min_available(labels: Mapping[str, str]) -> int:
 
 
 def drain_timeout_ns(labels: Mapping[str, str]) -> int:
-    timeout = _duration(labels.get(DRAIN_TIMEOUT, ""))
+    timeout = duration(labels.get(DRAIN_TIMEOUT, ""), TIMEOUT_MAX_NS)
     return DEFAULT_TIMEOUT_NS if timeout is None else timeout
-
-
-def _duration(text: str) -> int | None:
-    try:
-        value = parse_duration(text)
-    except (ValueError, OverflowError):
-        return None
-    return value if 0 <= value <= TIMEOUT_MAX_NS else None

@@ -8,6 +8,7 @@ from typing import Final
 
 from api.errors import InvalidArgument
 from api.wire import publishing
+from base.clock import parse_duration
 
 REBALANCE: Final = "shoal.rebalance"
 """On a service, or on the swarm for all services: the number of a service's tasks that may move in a minute, to even
@@ -27,16 +28,32 @@ the name of the replaced secret or config."""
 
 VOLUMES: Final = "shoal.volumes"
 """On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
-and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks."""
+and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;
+`move`: as `stay`, but a drain or a constraint moves the volumes (`manager.volumes`)."""
 STAY: Final = "stay"
 PREFER: Final = "prefer"
+MOVE: Final = "move"
 
 
 def check_volumes(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an unknown word."""
     text = labels.get(VOLUMES)
-    if text not in (None, STAY, PREFER):
-        raise InvalidArgument(f"label {VOLUMES}: {text!r} is neither {STAY} nor {PREFER}")
+    if text not in (None, STAY, PREFER, MOVE):
+        raise InvalidArgument(f"label {VOLUMES}: {text!r} is none of {STAY}, {PREFER} and {MOVE}")
+
+
+def is_pinned(labels: Mapping[str, str]) -> bool:
+    """Whether a task runs on the node with its volumes or nowhere."""
+    return labels.get(VOLUMES) in (STAY, MOVE)
+
+
+def duration(text: str, most_ns: int) -> int | None:
+    """A label's value in ns; None for anything but a duration from 0 to `most_ns`."""
+    try:
+        value = parse_duration(text)
+    except (ValueError, OverflowError):
+        return None
+    return value if 0 <= value <= most_ns else None
 
 
 def moves_a_minute(labels: Mapping[str, str]) -> int | None:

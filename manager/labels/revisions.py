@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.types.lease import is_exclusive
 from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
@@ -109,6 +110,7 @@ def effect(view: View, before: Service, after: Service) -> str:
     if was is not None and specs_equal(was.task_template, after.spec.task_template):
         return "its canary would go back to the promoted spec"
     same_tasks &= not httplabels.replaces_task(before.spec.labels, after.spec)
+    same_tasks = same_tasks and is_exclusive(before.spec.labels) == is_exclusive(after.spec.labels)
     return "" if same_tasks and before.spec.host_ports == after.spec.host_ports else "its tasks would be replaced"
 
 

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
-from base.clock import NS, parse_duration
+from base.clock import NS
+from manager.labels.definitions import duration
 
 STOP_DELAY: Final = "shoal.stop-delay"
 MAX_NS: Final = 3600 * NS
@@ -16,18 +17,10 @@ MAX_NS: Final = 3600 * NS
 def check_stop_delay(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument."""
     text = labels.get(STOP_DELAY)
-    if text is not None and _parse(text) is None:
+    if text is not None and duration(text, MAX_NS) is None:
         raise InvalidArgument(f"invalid label {STOP_DELAY}={text!r}: expected a duration from 0s to 1h (example: 20s)")
 
 
 def stop_delay_ns(labels: Mapping[str, str]) -> int:
     """0 without the label, and for an invalid value that an earlier release has accepted."""
-    return _parse(labels.get(STOP_DELAY, "0")) or 0
-
-
-def _parse(text: str) -> int | None:
-    try:
-        delay_ns = parse_duration(text)
-    except (ValueError, OverflowError):
-        return None
-    return delay_ns if 0 <= delay_ns <= MAX_NS else None
+    return duration(labels.get(STOP_DELAY, "0"), MAX_NS) or 0

@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from api.types.lease import EXCLUSIVE
 from api.types.levels import Need
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, publishing, runoptions
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
-from manager.labels import availability, canary, dependson, stopdelay
+from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
 from manager.labels.definitions import MESH, REBALANCE, VOLUMES, check_mesh, check_volumes, moves_a_minute
 
 
@@ -30,6 +31,9 @@ SERVICE_LABELS: Final = (
     ServiceLabel(REBALANCE, lambda spec: moves_a_minute(spec.labels)),
     ServiceLabel(MESH, lambda spec: check_mesh(spec.labels)),
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
+    ServiceLabel(volumelabels.PREFIX, volumelabels.check, level=3),
+    ServiceLabel(volumelabels.BACKUP, lambda spec: None, level=3),  # checked with the labels above
+    ServiceLabel(EXCLUSIVE, exclusive.check, level=3),
     ServiceLabel(dependson.AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
     ServiceLabel(canary.CANARY, lambda spec: canary.check_canary(spec.labels), level=2),
     ServiceLabel(availability.MIN_AVAILABLE, availability.check_min_available, level=3),
@@ -58,6 +62,8 @@ def needed(labels: Mapping[str, str]) -> Need:
         found.append(Need(3, f"label {dependson.AFTER} with :{dependson.COMPLETED}"))
     if runoptions.cdi_devices(labels):
         found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
+    if volumelabels.moves(labels):
+        found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
     return max(found, default=Need())
 
 

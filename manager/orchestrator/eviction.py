@@ -5,9 +5,10 @@ A task's desired state never goes back, so the task stays wanted for as long as 
 - On a down node, until its successor has a node. If the node returns first, the successor is removed.
 - With the order `start-first`, until its successor runs.
 - While `shoal.min-available` cannot spare it.
+- With `shoal.volumes=move`, until its volumes are copied. `manager.volumes` then tells it to stop.
 
-The last two end at a deadline. Meanwhile the task has an `Eviction` with the reason, and its successor is held at READY
-until it has a node on which it shares no data with the task.
+The second and third end at a deadline. Meanwhile the task has an `Eviction` with the reason, and its successor is held
+at READY until it has a node on which it shares no data with the task.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
 from api.types.swarm import Mount, TaskSpec
 from manager.labels import availability
-from manager.labels.definitions import STAY, VOLUMES
+from manager.labels.definitions import VOLUMES, is_pinned
+from manager.labels.volumelabels import moves
 from manager.orchestrator.restart import runs_once, stopped
 from manager.orchestrator.slots import (
     Context,
@@ -40,6 +43,7 @@ from manager.orchestrator.slots import (
 from manager.spec import updatestatus
 
 NODE_DOWN: Final = "its node is down: the task keeps running if the node returns before it is replaced"
+VOLUMES_FIRST: Final = "its volumes are copied first; see shoald volume ls"
 
 
 class Budget(msgspec.Struct):
@@ -85,7 +89,9 @@ def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[
 def starts_beside(service: Service, old: TaskSpec | None = None) -> bool:
     """Whether a task's successor on another node starts while the task, of the spec `old`, still runs."""
     spec = service.spec
-    if spec.mode.replicated is None or service.schedule is not None or spec.labels.get(VOLUMES) == STAY:
+    if spec.mode.replicated is None or service.schedule is not None or is_pinned(spec.labels):
+        return False
+    if is_exclusive(spec.labels):
         return False
     mounts, before = _data(spec.task_template), _data(old or spec.task_template)
     if spec.update_config is not None and spec.update_config.order == "start-first":
@@ -141,6 +147,9 @@ def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
 def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) -> SlotPlan | None:
     """For a task whose node is up. None: it stops first, like any task that does not fit its node."""
     task, moving = case.task, case.eviction.cause is EvictionCause.REBALANCE
+    if moves(context.service.spec.labels) and not moving and not case.successors:
+        eviction = replace(case.eviction, deadline=0, reason=VOLUMES_FIRST)
+        return SlotPlan([replace(task, eviction=eviction)] if eviction != task.eviction else [])
     beside = case.movable and starts_beside(context.service, task.spec)
     expired = context.now >= case.eviction.deadline
     if (beside or (budget.exhausted and not case.update)) and not expired and not _blocks(task, case.successors):
@@ -197,7 +206,15 @@ def _runs(task: Task) -> bool:
 
 def _cause(context: Context, task: Task) -> EvictionCause | None:
     moving = task.eviction is not None and task.eviction.cause is EvictionCause.REBALANCE
-    return eviction_cause(task, context.nodes) or (EvictionCause.REBALANCE if moving else None)
+    cause = eviction_cause(task, context.nodes)
+    if (
+        moves(context.service.spec.labels)
+        and cause in (None, EvictionCause.CONSTRAINT)
+        and task.node_id in context.nodes
+    ):
+        # The next task's constraints decide, so that an update does not stop the task before its volumes are copied.
+        cause = eviction_cause(replace(task, spec=context.service.spec.task_template), context.nodes)
+    return cause or (EvictionCause.REBALANCE if moving else None)
 
 
 def _successors(slot: Slot, task: Task) -> list[Task]:

@@ -14,11 +14,12 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
 from manager.cron import runs
-from manager.labels import canary, homes, revisions
+from manager.labels import canary, exclusive, homes, revisions
 from manager.labels.definitions import VOLUMES
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions
@@ -239,7 +240,7 @@ def _orphaned_at(task: Task, nodes: Mapping[str, Node]) -> int | None:
         return None
     node = nodes.get(task.node_id)
     if node is None:
-        return 0
+        return exclusive.fenced_at(task, None) if is_exclusive(task.labels) else 0
     return node.meta.updated_at + DOWN_FOR_GOOD_NS if node.status.state is NodeState.DOWN else None
 
 

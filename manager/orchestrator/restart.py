@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
 from manager.cron.schedule import is_labelled
+from manager.labels.exclusive import fenced_at
 from manager.labels.stopdelay import stop_delay_ns
 
 STOP_WAIT_NS: Final = 60 * NS
@@ -96,9 +98,22 @@ def _may_share_data(task: Task, other: Task) -> bool:
     return shared_mount(mounts, other.spec.container_spec.mounts) is not None
 
 
+def _fence(task: Task, nodes: Mapping[str, Node]) -> int | None:
+    """As `fenced_at`. The task of a removed node is orphaned at that time, which releases its successor."""
+    node = nodes.get(task.node_id)
+    when = fenced_at(task, node)
+    return None if when and node is None else when
+
+
 def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
     """The earliest start of a task held at READY, in ns, if no earlier task stops until then; 0: at once. None: only
     after the stop of an earlier task, which has ports or resources of the same node, or may write to the same data."""
+    fences = [_fence(other, nodes) for other in before if is_exclusive(task.labels) or is_exclusive(other.labels)]
+    times = [_release_time(task, before, nodes), *fences]
+    return None if None in times else max(time or 0 for time in times)
+
+
+def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
     stopping = [other for other in before if not stopped(other, nodes)]
     if (task.host_ports or task.generic_resources) and any(other.node_id == task.node_id for other in stopping):
         return None

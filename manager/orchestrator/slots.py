@@ -14,12 +14,13 @@ from typing import Final
 
 import msgspec
 
+from api.types.lease import is_exclusive
 from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.wire import httplabels
 from base.clock import NS
 from manager.labels import homes
-from manager.labels.definitions import STAY, VOLUMES
+from manager.labels.definitions import is_pinned
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
 from manager.spec import constraints
 from manager.spec.specequal import specs_equal
@@ -94,6 +95,8 @@ def is_dirty(task: Task, service: Service) -> bool:
     that has given up is tried again after any change of ports."""
     if task.spec_version != service.spec_version and not specs_equal(task.spec, service.spec.task_template):
         return True
+    if task.node_id and task.wanted and is_exclusive(task.labels) != is_exclusive(service.spec.labels):
+        return True  # a node fences a task from its start, or not at all
     if task.endpoint is None:
         return False
     if task.desired_state > TaskState.RUNNING:
@@ -240,10 +243,7 @@ def _home(service: Service, slot: Slot) -> str:
 
 def _away_from_home(context: Context, task: Task) -> bool:
     """Whether a task that has not started got its node before `shoal.volumes=stay` applied to it."""
-    if (
-        context.service.spec.labels.get(VOLUMES) != STAY
-        or not TaskState.ASSIGNED <= task.status.state <= TaskState.READY
-    ):
+    if not is_pinned(context.service.spec.labels) or not TaskState.ASSIGNED <= task.status.state <= TaskState.READY:
         return False
     home = homes.home_of(context.service, task.slot)
     return home in context.nodes and home != task.node_id

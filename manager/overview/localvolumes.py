@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState
 from base.clock import NS
-from manager.labels.definitions import VOLUMES
+from manager.labels.definitions import MOVE, VOLUMES
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS
 """For this long, a move is reported although the service's `shoal.volumes` label allowed it."""
@@ -48,6 +48,8 @@ def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> I
             slots.setdefault(task.slot, []).append(task)
     for _, slot in sorted(slots.items()):
         newest, *earlier = sorted(slot, key=lambda task: task.meta.created_at, reverse=True)
+        if newest.labels.get(VOLUMES) == MOVE and newest.home == newest.node_id:
+            continue  # the volumes came along
         if labelled:
             recent = now is None or now - newest.meta.created_at < EXPECTED_MOVE_NS
             earlier = earlier[:1] if recent and VOLUMES in newest.labels else []

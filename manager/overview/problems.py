@@ -28,6 +28,7 @@ from manager.orchestrator.progress import progress
 from manager.overview.localvolumes import moves, services_with_data
 from manager.spec import updatestatus
 from manager.store.view import View
+from manager.volumes import problems as volume_problems
 
 TOLERANCE_NS: Final = 20 * NS
 """For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
@@ -280,6 +281,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             f"if it needs that data, copy it or run the task on {old} again (a constraint does that). Then "
             f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
         )
+    yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volumes", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
@@ -295,6 +297,8 @@ def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, Eviction
     found: dict[tuple[str, EvictionCause], list[Eviction]] = {}
     for task in filter(_is_leaving, tasks):
         assert task.eviction is not None
+        if not task.eviction.deadline:  # it waits for its volumes, which have their own problems
+            continue
         if now - task.eviction.since > (3 * TOLERANCE_NS if starting else TOLERANCE_NS // 4):
             found.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
     return found
@@ -331,7 +335,7 @@ def is_sound(view: View, service: Service) -> bool:
     paused = service.update_status is not None and service.update_status.state in PAUSED
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
         return False
-    if cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
+    if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False

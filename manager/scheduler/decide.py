@@ -20,7 +20,7 @@ from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from base.clock import NS
 from base.diskerrors import NO_SPACE
-from manager.labels.definitions import STAY, VOLUMES
+from manager.labels.definitions import VOLUMES, is_pinned
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
 from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
@@ -73,6 +73,25 @@ def decide(pending: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task
     return decisions
 
 
+def rank_nodes(
+    tasks: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task]
+) -> tuple[list[str], dict[str, str]]:
+    """The nodes that can take all of `tasks` together, the best first; and the reason against each other node."""
+    infos = {node.id: _info(node) for node in nodes}
+    for task in placed:
+        if task.node_id in infos and occupies(task):
+            infos[task.node_id].add(task)
+    refused: dict[str, str] = {}
+    for task in tasks:
+        checks = [(stage, stage.make(task)) for stage in PIPELINE]
+        for node_id, info in infos.items():
+            if (stage := next((stage for stage, check in checks if not check(info)), None)) is not None:
+                refused.setdefault(node_id, stage.explain(1).removesuffix(" on 1 node").removeprefix("1 node "))
+            info.add(task)
+    rank = _ranking(tasks[0], {}) if tasks else lambda info: (0, 0, info.tasks, info.node.id)
+    return [info.node.id for info in sorted(infos.values(), key=rank) if info.node.id not in refused], refused
+
+
 def _info(node: Node) -> NodeInfo:
     description = node.description
     return NodeInfo(
@@ -122,7 +141,7 @@ def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) ->
 
 def _stays(task: Task) -> bool:
     """Whether the task runs at home or nowhere."""
-    return task.labels.get(VOLUMES) == STAY
+    return is_pinned(task.labels)
 
 
 def _pinned_reason(task: Task, node: Node) -> str:
@@ -130,7 +149,7 @@ def _pinned_reason(task: Task, node: Node) -> str:
     hostname = node.description.hostname if node.description is not None else node.id
     volumes = [mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount)]
     data = f", which has its volume {', '.join(volumes)}" if volumes else ""
-    return f": the label {VOLUMES}={STAY} keeps the task on node {hostname}{data}"
+    return f": the label {VOLUMES}={task.labels[VOLUMES]} keeps the task on node {hostname}{data}"
 
 
 class _Checks:

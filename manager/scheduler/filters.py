@@ -7,10 +7,20 @@ from typing import Final
 
 import msgspec
 
-from api.types.levels import HTTP_PROXY_LEVEL, IPV6_LEVEL, JOBS_LEVEL, LISTEN_ADDRESSES_LEVEL, NODE_NETWORKS_LEVEL, need
+from api.types.lease import is_exclusive
+from api.types.levels import (
+    HTTP_PROXY_LEVEL,
+    IPV6_LEVEL,
+    JOBS_LEVEL,
+    LISTEN_ADDRESSES_LEVEL,
+    NODE_NETWORKS_LEVEL,
+    PEERS_LEVEL,
+    need,
+)
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.wire import httplabels, publishing, runoptions
 from api.wire.architectures import architecture_of
+from manager.labels import volumelabels
 from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
@@ -95,6 +105,9 @@ def _constraints(task: Task) -> Callable[[NodeInfo], bool]:
 
 def _release(task: Task) -> Callable[[NodeInfo], bool]:
     needed = max(need(task.spec).level, need(task.endpoint).level, JOBS_LEVEL if task.job_iteration is not None else 0)
+    if is_exclusive(task.labels) or volumelabels.moves(task.labels) or volumelabels.BACKUP in task.labels:
+        # A task whose data is on an older node keeps running there; only what needs the new release is refused.
+        needed = max(needed, PEERS_LEVEL if is_exclusive(task.labels) or not task.home else 0)
     if task.node_networks:
         needed = max(needed, NODE_NETWORKS_LEVEL)
     if any(len(attachment.addresses) > 1 for attachment in task.networks):

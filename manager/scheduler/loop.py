@@ -8,9 +8,10 @@ from functools import partial
 
 import msgspec
 
+from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire import publishing
-from manager.labels import dependson
+from manager.labels import dependson, exclusive, volumesets
 from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
 from manager.store.memory import Change
@@ -21,6 +22,7 @@ from manager.throttle import Throttle
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
+FENCE_POLL_S = 1.0
 
 
 class Scheduler:
@@ -30,14 +32,16 @@ class Scheduler:
         self._store = store
         self._throttle = Throttle()
         self._held = False
-        """Whether some tasks wait for other services."""
+        """Whether some tasks wait for other services or for their volumes."""
+        self._fencing = False
+        """Whether some of them may wait for the end of a lease, which no change announces."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        async with self._store.watch(("tasks", "nodes", "services")) as watch:
+        async with self._store.watch(("tasks", "nodes", "services", "volumesets")) as watch:
             await self.schedule()
             while True:
-                batch = await watch.next()
+                batch = await watch.next(FENCE_POLL_S if self._fencing else None)
                 if batch.rescan or self._held or any(_matters(change) for change in batch.changes):
                     await self.schedule()
 
@@ -58,19 +62,27 @@ class Scheduler:
     def _decisions(self, view: View, nodes: Mapping[str, Node]) -> list[Decision]:
         pending = [task for task in view.tasks_in_state(TaskState.PENDING) if task.desired_state <= TaskState.RUNNING]
         if not pending:
-            self._held = False
+            self._held = self._fencing = False
             return []
         pending = [_current(view, task) for task in pending]
-        waits = [(task, dependson.hindrance(view, task)) for task in pending]
-        held = [Decision(task, "", reason) for task, reason in waits if reason]
-        self._held = bool(held)
-        free = [task for task, reason in waits if not reason]
-        return held + decide(free, nodes.values(), view.all(Task), self._store.clock.now_ns())
+        now = self._store.clock.now_ns()
+        held: list[Decision] = []
+        free: list[Task] = []
+        for task in pending:
+            reason = dependson.hindrance(view, task) or exclusive.hindrance(view, task, nodes, now)
+            if reason := reason or volumesets.placement(view, task)[1]:
+                held.append(Decision(task, "", reason))
+            elif volumesets.shares_with(view, task, free):
+                held.append(Decision(task, "", "waiting for the node of another task that uses its volume"))
+            else:
+                free.append(task)
+        self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
+        return held + decide(free, nodes.values(), view.all(Task), now)
 
 
 def _current(view: View, task: Task) -> Task:
     service = view.get(Service, task.service_id)
-    return task if service is None else following(task, service)
+    return task if service is None else volumesets.placement(view, following(task, service))[0]
 
 
 def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
@@ -92,6 +104,8 @@ def _stands(decision: Decision, view: View, nodes: Mapping[str, Node]) -> bool:
         return False
     if msgspec.structs.replace(decision.task, generic_resources=task.generic_resources) != _current(view, task):
         return False  # its service has changed
+    if decision.node_id and volumesets.placement(view, decision.task)[1]:
+        return False  # its volumes have begun to move
     return not decision.node_id or _same(nodes[decision.node_id], view.get(Node, decision.node_id))
 
 

@@ -10,9 +10,20 @@ import msgspec
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
+from api.types.volumesets import VolumeSet
 
 StoreObject: TypeAlias = (
-    Cluster | Node | Service | Task | SwarmNetwork | Secret | Config | Attachment | HttpConfig | HttpCertificate
+    Cluster
+    | Node
+    | Service
+    | Task
+    | SwarmNetwork
+    | Secret
+    | Config
+    | Attachment
+    | HttpConfig
+    | HttpCertificate
+    | VolumeSet
 )
 
 
@@ -62,6 +73,7 @@ CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name, le
 ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id}, level=1)
 HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
 HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
+VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
 
 TABLES: Final = {
     table.name: table
@@ -76,6 +88,7 @@ TABLES: Final = {
         ATTACHMENTS,
         HTTP_CONFIG,
         HTTP_CERTIFICATES,
+        VOLUME_SETS,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

@@ -8,10 +8,11 @@ from typing import TypeVar
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
+from api.types.volumesets import VolumeSet
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 
-T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment, HttpConfig, HttpCertificate)
+T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment, HttpConfig, HttpCertificate, VolumeSet)
 
 
 class View:

@@ -48,6 +48,7 @@ class SshHost:
             f"HostKey {directory}/host",
             f"AuthorizedKeysFile {directory}/user.pub",
             "StrictModes no",  # the keys lie below /tmp
+            "Subsystem sftp internal-sftp",
             "SetEnv " + " ".join(f"{name}={value}" for name, value in remote.items()),
         )
         self._write(

@@ -11,7 +11,9 @@ from tests.support.crashes import User
 ALL = sorted(
     point
     for point in faultpoint.POINTS
-    if not point.startswith(("image.", "layer.", "parent.", "plugin.", "files.", "records.images.", "records.plugins."))
+    if not point.startswith(
+        ("copy.", "image.", "layer.", "parent.", "plugin.", "files.", "records.images.", "records.plugins.")
+    )
 )
 CIRCLES = 5
 """Of a whole life; in each of them every point is reached at least once."""

@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import imagetransfer, peers, remotecontainers
+from api.types import imagetransfer, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -44,6 +44,7 @@ from worker.engine.plugins import model as plugins
 from worker.engine.runtime import frames, monitor, process, zygote_link
 from worker.engine.syscalls import mountns
 from worker.engine.volumes import model as volumes
+from worker.volumes import copies
 
 ENGINE_TABLES = {
     containers.TABLE: containers.ContainerRecord,
@@ -94,6 +95,12 @@ FILES_AND_MESSAGES = {
     "ui request": ui.ApiRequest,
     "ui response": ui.Head,
     "vault": autolock._File,
+    "volume copy": copies.Complete,
+    "volume pass manifest": volumepeers.Manifest,
+    "volume pass request": volumepeers.PassRequest,
+    "volume pass result": volumepeers.PassResult,
+    "volume query": volumepeers.Query,
+    "volume query result": volumepeers.QueryResult,
 }
 CONSTANTS = {
     "backup magic": backup.MAGIC,
@@ -111,6 +118,8 @@ CONSTANTS = {
     "raft snapshot record": sqlite.SNAPSHOT,
     "recovery file": recovery._MIRROR_FILE,
     "recovery reasons": (recovery.DAMAGED, recovery.MISSING, recovery.EMPTY, recovery.OLDER),
+    "volume copy files": (copies.DIRECTORY, copies.COMPLETE, copies.STANDBY),
+    "volume peer services": (volumepeers.READ, volumepeers.QUERY),
     "vault magic": (autolock.MARK, autolock.PREFIX),
 }
 FRAMES = {

@@ -19,6 +19,7 @@ from api.rpc.methods import Method, Req, Resp
 from api.types.dispatch import ManagerPeer, SessionMessage
 from api.types.objects import NodeDescription, TaskStatus
 from api.types.usage import NodeUsage
+from api.types.volumeorders import VolumeOrders
 from base.clock import Clock
 from base.logsetup import add_context
 from worker.agent.clockskew import ClockSeen
@@ -29,6 +30,7 @@ from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
 from worker.agent.tunnels import AcceptPeer, TunnelClient
 from worker.exec.controller import TaskEngine
+from worker.exec.lease import Lease
 
 log = logging.getLogger(__name__)
 
@@ -54,6 +56,7 @@ class Agent:
         spare: Path | None = None,
         check: SessionCheck | None = None,
         accept_peer: AcceptPeer | None = None,
+        lease_file: Path | None = None,
     ) -> None:
         """
         Args:
@@ -76,7 +79,9 @@ class Agent:
         self._check = check
         self._storage = AgentStorage(directory, spare)
         self._clock = clock
-        self._tasks = TaskManager(self._storage, engine, clock)
+        self._tasks = TaskManager(self._storage, engine, clock, Lease(lease_file or directory / "lease"))
+        self.volume_orders: Callable[[VolumeOrders], None] = lambda orders: None
+        """Called with the leader's orders in each session message."""
         self._tunnel_client = TunnelClient(connect, engine.reach, accept_peer)
         self._peers: list[ManagerPeer] = []
         self._peers_changed = asyncio.Event()
@@ -207,6 +212,8 @@ class Agent:
     def _heard(self, message: SessionMessage) -> None:
         self.problem = self.identity_holder = ""
         self._tunnel_client.heard(message.tunnels)
+        if message.volumes is not None:
+            self.volume_orders(message.volumes)
         if message.managers and message.managers != self._peers:
             self._peers = message.managers
             self._peers_changed.set()

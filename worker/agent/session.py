@@ -43,6 +43,7 @@ from worker.agent.limits import CALL_S, HEARTBEAT_EARLY, HEARTBEAT_MIN_S, HEARTB
 from worker.agent.logs import LogPublisher
 from worker.agent.tasks import TaskManager
 from worker.agent.taskstats import TaskStats
+from worker.exec import lease
 
 log = logging.getLogger(__name__)
 
@@ -81,6 +82,8 @@ class Session:
         self._started = asyncio.Event()
         self._period_s = HEARTBEAT_S
         self._applied_index = 0
+        self._assigned = False
+        """Whether this session has told the tasks what to do. Before that, a lease could revive a replaced task."""
         self._acknowledge = asyncio.Event()
         """A heartbeat is due at once."""
         self.session_id = ""
@@ -120,17 +123,20 @@ class Session:
             while True:
                 self._acknowledge.clear()
                 usages = await self._task_usage.since(self._tasks.pids(self._measured)) if self._measured else {}
-                sent_ns = self._clock.now_ns()
+                sent_ns, sent_s = self._clock.now_ns(), lease.now_s()
                 request = HeartbeatRequest(
                     session_id=self.session_id,
                     applied_index=self._applied_index,
                     now_ns=sent_ns,
                     use=self._usage(),
                     tasks=usages,
+                    lease=self._assigned and self._tasks.needs_lease(),
                 )
                 response = await heartbeats.call(request, timeout=CALL_S)
                 self.clock = compared(sent_ns, self._clock.now_ns(), response.now_ns)
                 self._set_period(response.period_ns)
+                if response.lease and self._tasks.lease is not None:
+                    self._tasks.lease.renew(sent_s, response.period_ns / NS)
                 self._measured = frozenset(response.measure)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
@@ -148,7 +154,11 @@ class Session:
                 message, before = joined([*before, part]), []
                 _check_sequence(message, expected)
                 expected = message.sequence + 1
-                if not await self._tasks.assign(message):
+                in_force = await self._tasks.assign(message)
+                self._assigned, held = True, self._tasks.lease is None or self._tasks.lease.held
+                if (message.complete or not held) and self._tasks.needs_lease():
+                    self._acknowledge.set()
+                if not in_force:
                     continue  # not acknowledged: a later message, or the engine's own check, sets the networks right
                 self._applied_index = max(self._applied_index, message.index)
                 if message.complete or message.update_services or message.remove_services:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from api.errors import ShoalError, Unavailable
 from api.types.dataplane import OverlayChange
 from api.types.dispatch import AssignmentsMessage
+from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS
@@ -27,6 +28,7 @@ from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage, AssignedTask
 from worker.exec.barrier import StartBarrier
 from worker.exec.controller import RETRY_S, Controller, TaskEngine
+from worker.exec.lease import Lease
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +36,8 @@ log = logging.getLogger(__name__)
 class TaskManager:
     """Owns the controllers. `close` ends them and leaves the containers alone."""
 
-    def __init__(self, storage: AgentStorage, engine: TaskEngine, clock: Clock) -> None:
+    def __init__(self, storage: AgentStorage, engine: TaskEngine, clock: Clock, lease: Lease | None = None) -> None:
+        self.lease = lease
         self.reporter = Reporter(self._acknowledged)
         self._storage = storage
         self._engine = engine
@@ -50,6 +53,9 @@ class TaskManager:
     def statuses(self) -> dict[str, TaskStatus]:
         """The last recorded status of every task on this node."""
         return {task_id: item.status for task_id, item in self._tasks.items()}
+
+    def needs_lease(self) -> bool:
+        return any(is_exclusive(item.task.labels) and not item.status.state.terminal for item in self._tasks.values())
 
     def pids(self, service_ids: Collection[str]) -> dict[str, int]:
         """The main processes of these services' running tasks."""
@@ -183,7 +189,7 @@ class TaskManager:
     def _control(self, item: AssignedTask) -> None:
         task_id = item.task.id
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
-        controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier)
+        controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier, self.lease)
         self._controllers[task_id] = controller
         self._owner.spawn(self._drive(task_id, controller), name=task_id)
 

@@ -28,6 +28,14 @@ class Events(Protocol):
 # --- runtime ---------------------------------------------------------------------------------------------------
 
 
+class Fence(msgspec.Struct, frozen=True):
+    """A lease at whose end the monitor stops the container (`runtime/fence.py`)."""
+
+    file: str
+    signal: int
+    grace_s: float
+
+
 class ProcessIO(msgspec.Struct, frozen=True):
     """The wiring between a process and its monitor."""
 
@@ -48,6 +56,7 @@ class ProcessIO(msgspec.Struct, frozen=True):
     """Owner of the process's pipes: the process must own them to open /dev/stdout."""
     keep_exit: bool = False
     """The end of the exec can be adopted until `forget_exec`."""
+    fence: Fence | None = None
 
 
 class ContainerPlan(msgspec.Struct, frozen=True):

@@ -18,6 +18,7 @@ from collections.abc import (
     Sequence,
 )
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 from msgspec import UNSET
@@ -33,6 +34,7 @@ from api.types.container import (
 )
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
+from api.types.lease import STOP_GRACE_S
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
@@ -84,6 +86,8 @@ class ContainerApi(ContainerLogs, Protocol):
     async def wait_for_attach(self, ref: str, timeout_s: float) -> None: ...
 
     async def start(self, ref: str) -> None: ...
+
+    def set_fence(self, ref: str, lease: Path, grace_s: float) -> None: ...
 
     async def stop(self, ref: str, timeout_s: int | None) -> None: ...
 
@@ -244,6 +248,10 @@ class EngineAdapter:
             await self._containers.wait_for_attach(container_id, ATTACH_S)
         with contextlib.suppress(NotModified):
             await self._containers.start(container_id)
+
+    async def start_fenced(self, container_id: str, lease: Path) -> None:
+        self._containers.set_fence(container_id, lease, STOP_GRACE_S)
+        await self.start(container_id)
 
     async def wait(self, container_id: str) -> None:
         with contextlib.suppress(NotFound):

@@ -10,18 +10,21 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Sequence
+from pathlib import Path
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayChange
+from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.usage import CounterSample, ProxyUsage
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore, used
+from worker.exec.lease import Lease
 from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
 
 log = logging.getLogger(__name__)
@@ -56,6 +59,10 @@ class TaskEngine(Protocol):
         ...
 
     async def start(self, container_id: str) -> None: ...
+
+    async def start_fenced(self, container_id: str, lease: Path) -> None:
+        """As `start`; the container is stopped when the lease in this file ends."""
+        ...
 
     async def wait(self, container_id: str) -> None:
         """Until the container has ended or its health has changed; at once for a stopped container."""
@@ -97,8 +104,16 @@ class Controller:
     """A task on this node."""
 
     def __init__(
-        self, task: Task, status: TaskStatus, engine: TaskEngine, report: Report, clock: Clock, barrier: StartBarrier
+        self,
+        task: Task,
+        status: TaskStatus,
+        engine: TaskEngine,
+        report: Report,
+        clock: Clock,
+        barrier: StartBarrier,
+        lease: Lease | None = None,
     ) -> None:
+        self._lease = lease if is_exclusive(task.labels) else None
         self.task = task
         self.status = status
         self._engine = engine
@@ -143,6 +158,11 @@ class Controller:
             hold = self._barrier.hold(self.task) if about_to_start(self.task, self.status, seen) else None
             next_ = step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
             if next_.status is not None:
+                # The managers start a successor when they hear of the end, so an unhealthy exclusive task stops first.
+                stops = self._lease is not None and next_.status.state.terminal and seen.phase is Phase.RUNNING
+                if stops and await _caught(self._work(Action.STOP, seen)) is not None:
+                    await self._pause()
+                    continue
                 await self._move(next_.status)
             elif next_.action is Action.DONE:
                 return
@@ -172,6 +192,10 @@ class Controller:
             error = await self._perform(self._engine.dependencies.ready(self.task), interruptible=True)
             if self._ending.is_set():
                 return
+        if action is Action.START and self._lease is not None:
+            await self._perform(self._lease.wait(), interruptible=True)
+            if self._ending.is_set():
+                return
         if error is None:
             error = await self._perform(self._work(action, seen), interruptible=action in _INTERRUPTIBLE)
         if error is None:
@@ -198,6 +222,8 @@ class Controller:
                 await self._engine.prepare(self.task)
             case Action.HOLD:
                 await self._barrier.wait(self.task)
+            case Action.START if self._lease is not None:
+                await self._engine.start_fenced(seen.container_id, self._lease.file)
             case Action.START:
                 await self._engine.start(seen.container_id)
             case Action.WAIT:

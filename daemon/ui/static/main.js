@@ -12,8 +12,9 @@ import { payloads } from "./secrets.js";
 import { service } from "./service.js";
 import { stack } from "./stack.js";
 import { task } from "./task.js";
+import { volumes } from "./volumes.js";
 
-const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container };
+const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes };
 const AGAIN_MS = 1500;
 
 const model = new Model();
@@ -28,7 +29,7 @@ function show() {
   view = chosen(context, id);
   content.replaceChildren(view.element);
   document.title = `${view.title} · Shoal`;
-  const links = [...(model.alone === null ? [["#/", "Swarm"]] : []), ["#/host", "This host"]];
+  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
   nav.replaceChildren(...links.map(([href, text]) =>
     el("a", { href, "aria-current": view.title === text.replace("This host", "Host") && "page" }, text)));
   view.update({ ...nothing(), all: true });

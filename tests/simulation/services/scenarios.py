@@ -88,8 +88,8 @@ class Scenario(World):
     def images(self) -> list[str]:
         return sorted(map(image_of, self.running()))
 
-    def nodes(self) -> list[str]:
-        return [task.node_id for task in self.running()]
+    def nodes(self, name: str = "web") -> list[str]:
+        return [task.node_id for task in self.running(name)]
 
     def ids(self) -> set[str]:
         return {task.id for task in self.running()}

@@ -38,6 +38,7 @@ from manager.store.memory import Change
 from manager.store.proposer import MemoryProposer
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
+from manager.volumes.loop import VolumeController
 from tests.support.controlapi import FakeMembers
 from tests.unit.manager import make
 
@@ -50,7 +51,7 @@ STEP_S = 0.4
 COMMITS_AT_ONCE_MAX = 2000
 """More commits without time passing mean that loops fight each other."""
 POWER_LOSS = "task: non-zero exit (255): the container ended while the daemon was away"
-_ID_USERS = ("controlapi.mutations", "orchestrator.loop", "orchestrator.rebalancer", "allocator.loop")
+_ID_USERS = ("controlapi.mutations", "orchestrator.loop", "orchestrator.rebalancer", "allocator.loop", "volumes.loop")
 
 
 def _raise(message: str, *args: object) -> None:
@@ -214,8 +215,11 @@ class World:
         store = self.store
         self._statuses = StatusWriter(store)
         loops = (Allocator(store), Scheduler(store), Orchestrator(store), Rebalancer(store), CronLoop(store))
+        self.volumes = VolumeController(store, lambda node_ids: None)
+        self._handlers |= self.volumes.handlers()
         self._leader = [
-            self._spawn(each.run()) for each in (*loops, Scaler(store, self), Reaper(store), self._statuses)
+            self._spawn(each.run())
+            for each in (*loops, self.volumes, Scaler(store, self), Reaper(store), self._statuses)
         ]
         self._woken.set()
 

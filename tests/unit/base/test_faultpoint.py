@@ -48,7 +48,8 @@ def test_it_ends_the_process_there(armed: str, last: str) -> None:
 def test_every_point_stands_somewhere_once() -> None:
     found = [
         point
-        for path in (ROOT / "worker").rglob("*.py")
+        for package in ("manager", "worker")
+        for path in (ROOT / package).rglob("*.py")
         for point in re.findall(r'faultpoint\.reach\("([^"]+)"\)', path.read_text())
     ]
     assert sorted(found) == sorted(point for point in faultpoint.POINTS if not point.startswith("records."))

@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from api.errors import NotFound, ShoalError
 from api.server.app import App
@@ -129,6 +130,9 @@ class FakeEngine:
         box.exit_code = 0
         assert box.phase is Phase.CREATED, "started twice"
         box.phase = Phase.RUNNING
+
+    async def start_fenced(self, container_id: str, lease: Path) -> None:
+        await self.start(container_id)
 
     async def wait(self, container_id: str) -> None:
         _, box = self._box(container_id)

@@ -17,6 +17,7 @@ from api.types.container import (
 from base.clock import Clock
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
+from worker.engine.containers.config.signals import parse_signal
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.inspect.changes import Changes
 from worker.engine.containers.inspect.details import Inspector
@@ -46,7 +47,7 @@ from worker.engine.containers.rootfs.sizes import Sizes
 from worker.engine.containers.store import Container, ContainerStore
 from worker.engine.database.records import Records
 from worker.engine.events.bus import EventBus
-from worker.engine.interfaces import Images, Networks, Runtime, Volumes
+from worker.engine.interfaces import Fence, Images, Networks, Runtime, Volumes
 from worker.engine.logs.drivers.options import check_files, log_config
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.remap import NOT_REMAPPED, Remap
@@ -182,6 +183,11 @@ class Containers:
             for each in deps.store.all()
             if each.running and deps.plugins.driver_name(each.record.host_config.log_config.type) == driver
         ]
+
+    def set_fence(self, ref: str, lease: Path, grace_s: float) -> None:
+        """From its next start by this daemon, the container is stopped when the lease in this file ends."""
+        container = self.get(ref)
+        container.fence = Fence(str(lease), parse_signal(container.record.config.stop_signal or "SIGTERM"), grace_s)
 
     def upper(self, ref: str) -> Path:
         """The directory with the container's own files above its image, in overlayfs's form."""

@@ -22,7 +22,7 @@ from worker.engine.containers.config.names import random_name
 from worker.engine.containers.model import TABLE, ContainerRecord, stand_in
 from worker.engine.containers.states import LIVE, WITH_PROCESS, Status, may_follow
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.interfaces import Process, Stream
+from worker.engine.interfaces import Fence, Process, Stream
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +53,8 @@ class Container:
         self.execs: set[str] = set()
         self.private_env: Sequence[str] = ()
         """Variables of the next run, kept in no record."""
+        self.fence: Fence | None = None
+        """Of the next run, kept in no record."""
         self.health: Any = None
         """The state of the health check (`health.Watch`); None without a check."""
         self.going = False

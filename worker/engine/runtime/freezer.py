@@ -41,6 +41,12 @@ async def freeze(cgroup: str, *, frozen: bool) -> None:
         raise NotFound("no process runs") from None
 
 
+def thaw_file(cgroup: str) -> tuple[str, str]:
+    """The file that thaws a cgroup, and the value to write. Raises NotFound as `freeze`."""
+    directory, version = _directory(cgroup)
+    return (str(directory / "freezer.state"), "THAWED") if version == 1 else (str(directory / "cgroup.freeze"), "0")
+
+
 def processes(cgroup: str) -> list[int]:
     """Every process in a cgroup and below, as host pids in ascending order. Raises NotFound as `freeze`."""
     directory, _ = _directory(cgroup)

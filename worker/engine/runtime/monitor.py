@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 from base import smallfiles
 from base.libc import check, libc
 from worker.engine.logs.jsonfile import JsonFileLog
-from worker.engine.runtime import exitfile, fastpath, frames
+from worker.engine.runtime import exitfile, fastpath, fence, frames
 from worker.engine.runtime.attachers import Connection
 from worker.engine.runtime.clients import Peers, listen
 from worker.engine.runtime.oom import Oom
@@ -99,6 +99,7 @@ class Monitor:
         self._oom: Oom | None = None
         self._oom_unreported = False
         """A process was killed while no daemon was connected."""
+        self._fence = fence.Fence(plan["fence"]) if plan.get("fence") else None
         self._peers.add(connection)
 
     def run(self) -> None:
@@ -125,6 +126,8 @@ class Monitor:
 
     def _turn(self) -> None:
         self._stdio.turn()
+        if self._fence is not None and self._pid and self._exit is None:
+            self._fence.check(self._pid)
         oom_expected = self._oom is not None and self._oom.poll()
         self._reactor.turn(RETRY_SECONDS if oom_expected else self._timeout())
         self._peers.cut_off_stalled()
@@ -134,6 +137,8 @@ class Monitor:
     def _timeout(self) -> float:
         if self._exit is not None or self._stdio.retrying or not self._stdio.reading:
             return RETRY_SECONDS
+        if self._fence is not None:
+            return fence.POLL_SECONDS
         return 0.5 if self._peers.lagging else -1.0
 
     # --- creating and starting -----------------------------------------------------------------------------------
@@ -304,7 +309,7 @@ class Monitor:
             "code": exitfile.exit_code(status),
             "at_ns": time.time_ns(),
             "oom": self._oom is not None and self._oom.happened(),
-            "error": "",
+            "error": fence.REASON if self._fence is not None and self._fence.tripped else "",
         }
         self._drain_until = time.monotonic() + DRAIN_SECONDS
         self._pace()

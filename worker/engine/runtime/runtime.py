@@ -359,6 +359,7 @@ class MonitorRuntime:
             # An exec's output is kept until its client can attach.
             "await_attach": start is None and not io.detached,
             "await_create": scope is not None,
+            "fence": msgspec.to_builtins(io.fence),
         }
         control = await self._zygote.fork_monitor(plan)
         container_id = "" if start is None else start[-1]

@@ -16,6 +16,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from api.errors import Internal, InvalidArgument
+from base.atomicfile import sync_directory
 from base.ids import hex_id, short_id
 from worker.engine.syscalls import mounts
 from worker.engine.volumes.options import MountPlan, with_address, without_password
@@ -82,6 +83,14 @@ class LocalDirectories:
         data.mkdir(mode=0o755, exist_ok=True)
         data.chmod(0o755)
         os.chown(data, *self._owner)
+
+    def replace_data(self, name: str, directory: Path) -> None:
+        """Put a directory of the same disk in the place of the volume's empty one. Atomic, durable and idempotent."""
+        if directory.exists():
+            directory.rename(self.data(name))
+        for changed in (self.data(name).parent, self._root, directory.parent):
+            with contextlib.suppress(FileNotFoundError):
+                sync_directory(changed)
 
     def unmake(self, name: str) -> None:
         """Remove the volume's directory if it is empty. Earlier data stays."""

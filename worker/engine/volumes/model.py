@@ -24,6 +24,8 @@ class VolumeRecord(Record, kw_only=True, frozen=True):
     scope: str = "local"
     mountpoint: str = ""
     """The plugin's path of the volume; empty for the local driver, whose volumes have a fixed path."""
+    generation: int = 0
+    """Tells copies of one volume apart (`api.types.volumesets`); 0 for a volume that was created here."""
 
     @property
     def local(self) -> bool:

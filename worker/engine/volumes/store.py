@@ -11,7 +11,8 @@ import asyncio
 import contextlib
 import logging
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -57,7 +58,12 @@ class VolumeStore:
     ) -> None:
         """`owner`: of new volumes."""
         self._records = records
-        self._local = LocalDirectories(data_root / "volumes", owner)
+        self.root, self.owner = data_root / "volumes", owner
+        self._local = LocalDirectories(self.root, owner)
+        self.data = self._local.data
+        self.check_mount: Callable[[VolumeRecord], None] = lambda record: None
+        """Raises Conflict for a volume that no container may start on now."""
+        self._mount_counts: Counter[str] = Counter()
         self._events = events
         self._clock = clock or SystemClock()
         self._pool = Pool("volumes", 2)
@@ -188,6 +194,8 @@ class VolumeStore:
             record = self._get(name)
             users = self._mounted.get(name, set())
             if holder not in users:
+                self.check_mount(record)
+                self._mount_counts[name] += 1
                 record = await self._start_use(record, holder, {*users, holder})
                 self._mounted.setdefault(name, set()).add(holder)
                 self._emit("mount", record, holder, how or {})
@@ -300,6 +308,44 @@ class VolumeStore:
                 await self.release(record.name, holder)
             if stale and record.anonymous and not self._volumes[record.name].holders:
                 await self.remove(record.name)
+
+    # --- for copies (`worker.volumes`) --------------------------------------------------------------------------
+
+    def find(self, name: str) -> VolumeRecord | None:
+        return self._volumes.get(name)
+
+    def all(self) -> Sequence[VolumeRecord]:
+        return [*self._volumes.values()]
+
+    def mount_count(self, names: Collection[str]) -> int:
+        """Grows whenever a container, or `docker cp`, mounts one of the volumes."""
+        return sum(self._mount_counts[name] for name in names)
+
+    async def install(self, record: VolumeRecord, directory: Path) -> None:
+        """Create a volume with the content of a directory below `root`. After a crash, the same call completes it.
+
+        Raises Conflict if a volume of another generation has the name.
+        """
+        async with self._locks.of(record.name):
+            known = self._volumes.get(record.name)
+            if known is not None and known.generation != record.generation:
+                raise Conflict(f"volume {record.name} exists already")
+            if known is None:
+                check_name(record.name)
+                await self._create_local(record)
+                faultpoint.reach("copy.created")
+            await self._pool.run(self._local.replace_data, record.name, directory)
+            faultpoint.reach("copy.installed")
+
+    async def rename(self, name: str, record: VolumeRecord) -> None:
+        """As `install`, with the content of a volume. Stopped containers lose the volume, and can no longer start."""
+        async with self._locks.of(name):
+            if self._mounted.get(name):
+                raise Conflict(f"volume {name} is in use")
+            await self.install(record, self.data(name))
+            await self._forget(name)
+            await self._pool.run(self._local.unmake, name)
+        self._events.publish("volume", "destroy", name, {"driver": LOCAL})
 
     async def _save(self, record: VolumeRecord) -> VolumeRecord:
         await self._records.write(Put(TABLE, record.name, record), happened=True)
@@ -416,6 +462,7 @@ class VolumeStore:
     async def _forget(self, name: str) -> None:
         await self._records.write(Delete(TABLE, name))
         del self._volumes[name]
+        del self._mount_counts[name]
 
     async def _remove_by_plugin(self, record: VolumeRecord, *, force: bool) -> None:
         """`force`: the record may go although the plugin is gone or unwilling."""

@@ -132,6 +132,8 @@ class HealthChecks:
                     await ended.wait()
         if ended.is_set() or not container.running:
             return  # the check failed because the container ended
+        if code != 0 and container.record.status is Status.PAUSED:
+            return  # the check was frozen with the container
         watch.log.append(Probe(begun, now, code, output))
         self.checks.observe((now - begun) / NS)
         self.checks.failed += code != 0

@@ -158,6 +158,7 @@ class Starter:
 
     def _plan(self, record: ContainerRecord, around: StartInputs) -> ContainerPlan:
         deps = self._deps
+        fence = deps.store.get(record.id).fence
         return ContainerPlan(
             id=record.id,
             bundle=deps.layout.bundle(record.id),
@@ -165,6 +166,7 @@ class Starter:
             io=replace(
                 process_io(record, deps.layout, rotate_logs=deps.defaults.rotate_logs),
                 owner=deps.remap_of(record).ids.root,
+                fence=fence,
             ),
             exit_file=deps.layout.exit_file(record.id),
             runtime=record.host_config.runtime,

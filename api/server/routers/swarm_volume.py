@@ -1,0 +1,62 @@
+"""The volumes of the whole swarm: list, move, fail over, back up and restore (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from aiohttp import web
+
+from api.server.http import Route, flag, read_json, reply, text
+from api.types.volumeviews import BackupBody, Restored, SnapshotView, SwarmVolumes, TransferBody, TransferView
+
+
+class SwarmVolumeBackend(Protocol):
+    async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
+
+    async def move(self, body: TransferBody) -> TransferView: ...
+
+    async def failover(self, body: TransferBody) -> TransferView: ...
+
+    async def transfer(self, transfer_id: str) -> TransferView: ...
+
+    async def back_up(self, body: BackupBody) -> list[SnapshotView]: ...
+
+    async def snapshots(self, body: BackupBody) -> list[SnapshotView]: ...
+
+    async def restore(self, body: BackupBody) -> Restored: ...
+
+
+def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
+    """The routes of this area. The backend is loaded with the first request."""
+
+    async def volumes(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).volumes(text(request, "service"), sizes=flag(request, "size")))
+
+    async def move(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).move(await read_json(request, TransferBody)))
+
+    async def failover(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).failover(await read_json(request, TransferBody)))
+
+    async def transfer(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).transfer(request.match_info["id"]))
+
+    async def back_up(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).back_up(await read_json(request, BackupBody)))
+
+    async def snapshots(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).snapshots(await read_json(request, BackupBody)))
+
+    async def restore(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).restore(await read_json(request, BackupBody)))
+
+    return [
+        Route("GET", "/swarm/volumes", volumes),
+        Route("POST", "/swarm/volumes/move", move),
+        Route("POST", "/swarm/volumes/failover", failover),
+        Route("GET", "/swarm/volumes/transfers/{id}", transfer),
+        Route("POST", "/swarm/volumes/backup", back_up, cancellable=True),
+        Route("POST", "/swarm/volumes/snapshots", snapshots, cancellable=True),
+        Route("POST", "/swarm/volumes/restore", restore, cancellable=True),
+    ]

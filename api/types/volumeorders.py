@@ -1,0 +1,133 @@
+"""What the leader wants a node to do with volumes, and what the node reports.
+
+Orders are the complete desired state, sent with the session. Every order is idempotent, and the leader repeats it until
+the node's report is in the store.
+"""
+
+from __future__ import annotations
+
+from api.types.base import Record
+from api.types.objects import Task
+from api.types.peers import PeerAddress
+from api.types.volumesets import Phase, Progress, TransferKind
+
+
+class ServeOrder(Record, frozen=True, kw_only=True):
+    """Let one peer read these volumes."""
+
+    id: str
+    peer: str
+    volumes: list[str]
+    max_freeze_ns: int = 0
+    """For a standby: how long the containers may be frozen. 0: for a move."""
+    final: bool = False
+    """The tasks have stopped, and no container may mount the volumes."""
+
+
+class TransferOrder(Record, frozen=True, kw_only=True):
+    """To the target of a transfer."""
+
+    id: str
+    set_id: str
+    kind: TransferKind
+    phase: Phase
+    source: PeerAddress
+    volumes: list[str]
+    generation: int
+    restored: dict[str, str] = {}
+    images: list[Task] = []
+    """Tasks with nothing but an image to get before the real ones stop, and its registry credentials."""
+
+
+class StandbyOrder(Record, frozen=True, kw_only=True):
+    set_id: str
+    source: PeerAddress | None = None
+    """None: keep the copy, but do not refresh it."""
+    interval_ns: int = 0
+    generation: int = 0
+
+
+class SetAsideOrder(Record, frozen=True, kw_only=True):
+    """Rename the volumes of an old copy, if they are older than `generation`, or with `exact` of that generation."""
+
+    id: str
+    volumes: list[str]
+    generation: int
+    exact: bool = False
+    renamed: bool = False
+    """The node has reported that already. A volume with the original name is then another one."""
+    remove: bool = False
+    """Also remove the renamed volumes."""
+    standby_of: str = ""
+    """Remove the standby copy of this set instead."""
+
+
+class Repository(Record, frozen=True, kw_only=True):
+    """A restic repository."""
+
+    location: str
+    credentials: bytes
+    """The content of the secret (`api.wire.backups`). Never logged."""
+
+    def __repr__(self) -> str:
+        return f"Repository({self.location!r})"
+
+
+class BackupOrder(Record, frozen=True, kw_only=True):
+    id: str
+    name: str
+    """The snapshot's host name in restic: `service.slot`."""
+    volumes: list[str]
+    repository: Repository
+    owner: str = ""
+    """The swarm's ID. Retention applies only to snapshots with this owner."""
+    keep: dict[str, int] = {}
+    command: str = ""
+    container_id: str = ""
+    """Where the command runs; empty if no task runs."""
+    max_freeze_ns: int = 0
+
+
+class VolumeOrders(Record, frozen=True, kw_only=True):
+    serve: list[ServeOrder] = []
+    transfers: list[TransferOrder] = []
+    standbys: list[StandbyOrder] = []
+    set_aside: list[SetAsideOrder] = []
+    backups: list[BackupOrder] = []
+    unused: dict[str, list[str]] = {}
+    """By set ID: volumes whose services were removed. The node reports when they are gone too."""
+
+
+class VolumeReport(Record, frozen=True, kw_only=True):
+    """About one order. A report that no longer matches the store is ignored."""
+
+    id: str
+    """Of the order; the set's ID for a standby and for unused volumes."""
+    ready: bool = False
+    """A move's target has nearly all data; an old copy is renamed."""
+    done: bool = False
+    gone: bool = False
+    """The unused volumes do not exist."""
+    error: str = ""
+    retrying: bool = False
+    """The error is no final result."""
+    progress: Progress | None = None
+    taken_at: int = 0
+    freeze_ns: int = 0
+    snapshot: str = ""
+
+
+class VolumeReported(Record, frozen=True, kw_only=True):
+    pass
+
+
+class TransferRequest(Record, frozen=True, kw_only=True):
+    """A user's request for a move, a failover or the last step of a restore."""
+
+    kind: TransferKind
+    service: str
+    slot: int = 0
+    """0: the only one."""
+    node: str = ""
+    force: bool = False
+    restored: dict[str, str] = {}

@@ -1,0 +1,84 @@
+"""Messages about volumes on the peer channel: passes of a copy, and a manager's queries."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from api.types.base import Record
+from api.types.volumeorders import BackupOrder, Repository
+
+READ: Final = "volumes/read"
+QUERY: Final = "volumes/query"
+
+
+class Mode(enum.StrEnum):
+    DESCRIBE = "describe"
+    """Only the manifest, with sizes."""
+    LIVE = "live"
+    """While containers write. The result is not consistent."""
+    FROZEN = "frozen"
+    FINAL = "final"
+    """After the tasks have stopped."""
+
+
+class PassRequest(Record, frozen=True, kw_only=True):
+    id: str
+    """Of the leader's `ServeOrder`."""
+    mode: Mode
+    since: int | None = None
+    """`Manifest.started_at` of the last live pass; 0: unknown; None: the target has no files yet."""
+
+
+class VolumeInfo(Record, frozen=True, kw_only=True):
+    name: str
+    labels: dict[str, str] = {}
+    created_ns: int = 0
+    size: int = 0
+    driver: str = "local"
+    containers: int = 0
+
+
+class Manifest(Record, frozen=True, kw_only=True):
+    """The first response to a pass. For each volume, the changed paths and a run of rsync follow."""
+
+    volumes: list[VolumeInfo]
+    owner: tuple[int, int] = (0, 0)
+    """The host's IDs of the containers' root user."""
+    started_at: int = 0
+    """By the source's clock. Every later write changes a file's ctime to a later time."""
+
+
+class PassResult(Record, frozen=True, kw_only=True):
+    freeze_ns: int = 0
+
+
+class Snapshot(Record, frozen=True, kw_only=True):
+    id: str
+    name: str
+    time: int
+    volumes: list[str]
+
+
+class RestoreOrder(Record, frozen=True, kw_only=True):
+    snapshot: str
+    names: dict[str, str]
+    """By the volume's name in the snapshot, the name of its new volume."""
+    replace: bool = False
+    """Then give the new volumes the original names, and set the existing ones aside. Only outside a swarm."""
+
+
+class Query(Record, frozen=True, kw_only=True):
+    """With a repository: list its snapshots, or carry out an order. Without: list the node's volumes."""
+
+    sizes: bool = False
+    repository: Repository | None = None
+    restore: RestoreOrder | None = None
+    backup: BackupOrder | None = None
+
+
+class QueryResult(Record, frozen=True, kw_only=True):
+    volumes: list[VolumeInfo] = []
+    snapshots: list[Snapshot] = []
+    freeze_ns: int = 0
+    set_aside: list[str] = []

@@ -1,0 +1,132 @@
+"""Local volumes that the swarm manages (`shoal.volumes=move`): their state in the managers' store.
+
+Times are nanoseconds since the epoch. docs/design/volumes.md describes the protocol.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from api.types.base import Record
+from api.types.objects import Meta
+
+
+class Member(Record, frozen=True, kw_only=True):
+    """A slot of a service. By name, so a service that is removed and created again finds its data."""
+
+    service: str
+    slot: int
+
+
+class TransferKind(enum.StrEnum):
+    MOVE = "move"
+    FAILOVER = "failover"
+    """The target's standby copy becomes the current copy."""
+    RESTORE = "restore"
+    """Volumes that were restored on the target become the current copy."""
+
+
+class Phase(enum.StrEnum):
+    COPYING = "copying"
+    """The tasks run, and the target copies the volumes."""
+    STOPPING = "stopping"
+    """The tasks stop, and no new ones get a node."""
+    FINISHING = "finishing"
+    """The target copies the rest, flushes it, and installs the volumes."""
+
+
+class Progress(Record, frozen=True, kw_only=True):
+    copied_bytes: int = 0
+    total_bytes: int = 0
+
+
+class Transfer(Record, frozen=True, kw_only=True):
+    """A change of the current copy that is under way."""
+
+    id: str
+    kind: TransferKind
+    target: str
+    phase: Phase
+    started_at: int
+    generation: int
+    """The set's generation afterwards."""
+    requested: bool = False
+    """By a user. Otherwise the leader cancels it when its cause is gone."""
+    ready: bool = False
+    """The target has nearly all data."""
+    restored: dict[str, str] = {}
+    """For a restore: by volume name, the volume on the target that replaces it."""
+    progress: Progress = Progress()
+    waiting: str = ""
+    """Why the transfer does not go on."""
+
+
+class Outcome(Record, frozen=True, kw_only=True):
+    """How a transfer ended."""
+
+    id: str
+    kind: TransferKind
+    target: str
+    ended_at: int
+    error: str = ""
+    no_delay: bool = False
+    """The next attempt need not wait: a user made this one, or the leader cancelled it for a cause that it sees."""
+
+
+class Standby(Record, frozen=True, kw_only=True):
+    target: str = ""
+    """The node that is told to keep the standby copy."""
+    node_id: str = ""
+    """The node with the last complete copy. It differs from `target` until a new target has its first copy."""
+    taken_at: int = 0
+    """The copy has everything that was written before this time."""
+    freeze_ns: int = 0
+    since: int = 0
+    """When `target` was chosen."""
+    progress: Progress = Progress()
+    error: str = ""
+
+
+class OldCopyKind(enum.StrEnum):
+    MOVED = "moved"
+    """The source of a move. It is removed after a stated time."""
+    REPLACED = "replaced"
+    """By a failover or a restore. It has data that the current copy lacks, so only a user removes it."""
+    ABORTED = "aborted"
+    """What the target of a cancelled move may have installed. No task has used it."""
+    STANDBY = "standby"
+    """A standby copy that is no longer wanted."""
+
+
+class OldCopy(Record, frozen=True, kw_only=True):
+    """A copy that is not current. Its node renames the volumes, so that nothing starts on them."""
+
+    id: str
+    kind: OldCopyKind
+    node_id: str
+    volumes: list[str]
+    generation: int
+    """Of the transfer that left this copy."""
+    set_aside: bool = False
+    expires_at: int = 0
+    error: str = ""
+
+
+class VolumeSet(Record, frozen=True, kw_only=True):
+    """Volumes that are on one node and move together: those of one slot, or of several slots that share a volume."""
+
+    id: str
+    meta: Meta = Meta()
+    members: list[Member]
+    volumes: list[str]
+    node_id: str
+    """The node with the current copy. Tasks of the members run there or nowhere."""
+    generation: int = 0
+    """The start time of the transfer that made the current copy; 0 for the original volumes."""
+    transfer: Transfer | None = None
+    outcomes: list[Outcome] = []
+    """Of the last transfers, oldest first."""
+    blocked: str = ""
+    """Why the volumes have to move and cannot."""
+    standby: Standby | None = None
+    old_copies: list[OldCopy] = []

@@ -1,0 +1,108 @@
+"""Requests and responses of `/swarm/volumes` (docs/endpoints.md). Times are RFC 3339, and empty if there is none."""
+
+from __future__ import annotations
+
+from api.types.base import Api
+
+
+class CopyProgress(Api, kw_only=True):
+    copied_bytes: int = 0
+    total_bytes: int = 0
+
+
+class TransferView(Api, kw_only=True):
+    id: str
+    kind: str
+    """`move`, `failover` or `restore`."""
+    state: str
+    """`copying`, `stopping`, `finishing`, `done` or `failed`."""
+    target: str
+    volumes: list[str]
+    progress: CopyProgress | None = None
+    message: str = ""
+    """Why it waits, or why it failed."""
+    source: str = ""
+    lost_since: str = ""
+    """For a failover: writes after this time are not in the standby copy."""
+    old_copies: list[str] = []
+    """The names that the replaced volumes get on the source."""
+
+
+class BackupView(Api, kw_only=True):
+    snapshot: str = ""
+    time: str = ""
+    freeze_seconds: float = 0.0
+    error: str = ""
+    running: bool = False
+    progress: CopyProgress | None = None
+
+
+class StandbyView(Api, kw_only=True):
+    node: str
+    time: str = ""
+    freeze_seconds: float = 0.0
+    error: str = ""
+    progress: CopyProgress | None = None
+
+
+class SwarmVolume(Api, kw_only=True):
+    name: str
+    node_id: str
+    node: str
+    driver: str = "local"
+    size: int = -1
+    """Bytes; -1 if unknown."""
+    slots: list[str] = []
+    """The users among services: `db.1`."""
+    status: str = ""
+    """A short sentence on anything unusual."""
+    backup: BackupView | None = None
+    standby: StandbyView | None = None
+    transfer: TransferView | None = None
+
+
+class SwarmVolumes(Api, kw_only=True):
+    volumes: list[SwarmVolume]
+    warnings: list[str] = []
+
+
+class TransferBody(Api, kw_only=True):
+    service: str = ""
+    slot: int = 0
+    node: str = ""
+    force: bool = False
+    dry_run: bool = False
+
+
+class BackupBody(Api, kw_only=True):
+    """For backups, lists of them, and restores. Without `repository`, the service's labels apply."""
+
+    name: str = ""
+    """A service, or the name of a backup without one."""
+    slot: int = 0
+    node: str = ""
+    repository: str = ""
+    secret: str = ""
+    credentials: bytes = b""
+    volumes: list[str] = []
+    keep: str = ""
+    snapshot: str = ""
+    target: str = ""
+    """The name of the one restored volume."""
+    replace: bool = False
+
+
+class SnapshotView(Api, kw_only=True):
+    id: str
+    name: str
+    time: str
+    volumes: list[str]
+
+
+class Restored(Api, kw_only=True):
+    snapshot: SnapshotView
+    node: str
+    volumes: list[str]
+    set_aside: list[str] = []
+    transfer: TransferView | None = None
+    """With `replace` in a swarm: the rest of the work."""

@@ -1,0 +1,101 @@
+"""The settings of a backup as users write them: repository, credentials and retention. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from api.errors import InvalidArgument
+from base.text import decoded, whole
+
+RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
+KNOWN_HOSTS: Final = "SSH_KNOWN_HOSTS"
+CA_CERTIFICATE: Final = "CERTIFICATE"
+VARIABLES: Final = (
+    "RESTIC_PASSWORD",
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_REGION",
+)
+"""Passed to restic. Others are refused, because some of them make it run programs."""
+
+_SFTP = re.compile(r"sftp:(?P<login>\w[\w.-]*@\w[\w.-]*):(?P<path>.+)", re.ASCII)
+_SFTP_URL = re.compile(
+    r"sftp://(?P<user>\w[\w.-]*)@(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(:(?P<port>\d{1,5}))?/.+", re.ASCII
+)
+_S3 = re.compile(r"s3:(https?://)?[\w\[][\w.:\[\]-]*/.+", re.ASCII)
+_PEM = re.compile(r"^-----BEGIN ([A-Z ]+)-----$.*?^-----END \1-----$", re.DOTALL | re.MULTILINE)
+
+
+class Credentials(NamedTuple):
+    variables: dict[str, str]
+    ssh_key: str
+    known_hosts: str
+    certificates: str
+    """Of a private CA behind an S3 endpoint."""
+
+
+def check_location(text: str) -> None:
+    """Raises InvalidArgument for anything but a directory, an SFTP location or an S3 bucket."""
+    known = text.startswith("/") or ssh_destination(text) is not None or _S3.fullmatch(text)
+    if not known or not text.isprintable():
+        raise InvalidArgument(
+            f"invalid backup repository {text!r} (examples: /mnt/backups, sftp:user@host:/srv/backups, "
+            "s3:s3.example.com/bucket)"
+        )
+
+
+def ssh_destination(location: str) -> tuple[str, int] | None:
+    """`user@host` and the port of an SFTP repository."""
+    if (match := _SFTP_URL.fullmatch(location)) is not None:
+        return f"{match['user']}@{match['host'].strip('[]')}", int(match["port"] or 22)
+    match = _SFTP.fullmatch(location)
+    return (match["login"], 22) if match is not None else None
+
+
+def parse_retention(text: str) -> dict[str, int]:
+    """`daily=7,weekly=4`. Raises InvalidArgument."""
+    keep = {}
+    for part in text.split(",") if text.strip() else ():
+        unit, _, number = part.strip().partition("=")
+        count = whole(number)
+        if unit not in RETENTION_UNITS or unit in keep or not count or count > 1_000_000:
+            raise InvalidArgument(
+                f"invalid retention rule {text!r} (example: daily=7,weekly=4; units: {', '.join(RETENTION_UNITS)})"
+            )
+        keep[unit] = count
+    return keep
+
+
+def parse_credentials(content: bytes) -> Credentials:
+    """Lines of `NAME=value`, and PEM blocks. Raises InvalidArgument, whose message has nothing of the content."""
+    try:
+        text = decoded(content).replace("\r\n", "\n")
+    except ValueError:
+        raise InvalidArgument("the backup credentials are not UTF-8 text") from None
+    blocks = [(match[1], f"{match[0]}\n") for match in _PEM.finditer(text)]
+    variables, hosts = {}, []
+    for number, line in enumerate(_PEM.sub(lambda match: "\n" * match[0].count("\n"), text).split("\n"), 1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        name, equals, value = line.strip().removeprefix("export ").partition("=")
+        if not equals or name not in (*VARIABLES, KNOWN_HOSTS) or "\0" in value:
+            raise InvalidArgument(
+                f"line {number} of the backup credentials is not NAME=value with one of these names: "
+                f"{', '.join(VARIABLES)}, {KNOWN_HOSTS}"
+            )
+        if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"":
+            value = value[1:-1]
+        if name == KNOWN_HOSTS:
+            hosts.append(f"{value}\n")
+        else:
+            variables[name] = value
+    if not variables.get("RESTIC_PASSWORD"):
+        raise InvalidArgument("the backup credentials have no line RESTIC_PASSWORD=...")
+    return Credentials(
+        variables,
+        "".join(block for kind, block in blocks if kind.endswith("PRIVATE KEY")),
+        "".join(hosts),
+        "".join(block for kind, block in blocks if kind == CA_CERTIFICATE),
+    )

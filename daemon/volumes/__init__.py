@@ -1,0 +1,1 @@
+"""Volume moves, standby copies and backups in the daemon: their start, and their API."""

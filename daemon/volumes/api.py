@@ -1,0 +1,267 @@
+"""Serves `/swarm/volumes`. On a manager it works for the whole swarm, elsewhere for this host alone."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import Callable, Sequence
+
+from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
+from api.types.objects import Node, Service
+from api.types.volumeorders import BackupOrder, Repository, TransferRequest
+from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
+from api.types.volumesets import Member, TransferKind, VolumeSet
+from api.types.volumeviews import (
+    BackupBody,
+    Restored,
+    SnapshotView,
+    SwarmVolume,
+    SwarmVolumes,
+    TransferBody,
+    TransferView,
+)
+from api.wire import backups as settings
+from api.wire.volumenames import old_copy_name
+from base.ids import swarm_id
+from daemon.swarm.node import SwarmMember
+from daemon.volumes import listing
+from manager import operations as ops
+from manager.controlapi.lookup import find_node, find_service
+from manager.labels.volumelabels import MAX_FREEZE, duration_of
+from manager.manager import Manager
+from manager.spec.peers import address_of, has_peer_channel
+from manager.store.view import View
+from manager.volumes import backups
+from manager.volumes.membership import node_name
+from manager.volumes.targets import is_ready
+from worker.engine.volumes.options import check_name
+from worker.volumes.node import SIZES_S, NodeVolumes
+
+LIST_S = SIZES_S + 10.0
+LISTS_AT_ONCE = 16
+
+
+class VolumeApi:
+    """Satisfies `api.server.routers.swarm_volume.SwarmVolumeBackend`. Made for one request."""
+
+    def __init__(self, node: NodeVolumes, member: SwarmMember | None, manager: Callable[[], Manager]) -> None:
+        self._node = node
+        self._member = member
+        self._manager = manager
+        self._node_id = member.identity.node_id if member is not None else ""
+
+    async def _view(self) -> View | None:
+        """None on a host that is no manager."""
+        try:
+            manager = self._manager()
+        except NotInSwarm:
+            return None
+        return await manager.current_view()
+
+    async def _ask(self, view: View | None, node_id: str, query: Query) -> QueryResult:
+        if view is None or self._member is None or node_id == self._node_id:
+            return await self._node.answer(query)
+        node = view.get(Node, node_id)
+        if node is None or not is_ready(node):
+            raise Unavailable(f"node {node_name(view, node_id)} is down")
+        if not has_peer_channel(node):
+            raise Unavailable(f"node {node_name(view, node_id)} runs an older release")
+        async with self._member.peers.connect(address_of(node), QUERY) as stream:
+            await stream.send(query)
+            return await stream.receive(QueryResult)
+
+    # --- the list -----------------------------------------------------------------------------------------------
+
+    async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes:
+        view = await (self._manager().current_view() if service else self._view())
+        if view is None:
+            here = (await self._node.answer(Query(sizes=sizes))).volumes
+            node, node_id = socket.gethostname(), self._node_id
+            rows = [SwarmVolume(name=v.name, node_id=node_id, node=node, driver=v.driver, size=v.size) for v in here]
+            return SwarmVolumes(volumes=sorted(rows, key=lambda each: each.name))
+        found = find_service(view, service) if service else None
+        # Without sizes, the store alone knows enough about the volumes of one service.
+        node_ids = [] if found is not None and not sizes else [node.id for node in view.all(Node)]
+        inventories, warnings = await self._inventories(view, node_ids, sizes=sizes)
+        rows = listing.listed(view, inventories)
+        if found is not None:
+            name = found.spec.name
+            rows = [row for row in rows if any(name in (each, each.rpartition(".")[0]) for each in row.slots)]
+        return SwarmVolumes(volumes=rows, warnings=warnings)
+
+    async def _inventories(
+        self, view: View, node_ids: Sequence[str], *, sizes: bool
+    ) -> tuple[dict[str, list[VolumeInfo]], list[str]]:
+        inventories, warnings, turns = {}, [], asyncio.Semaphore(LISTS_AT_ONCE)
+
+        async def ask(node_id: str) -> None:
+            try:
+                async with turns, asyncio.timeout(LIST_S):
+                    inventories[node_id] = (await self._ask(view, node_id, Query(sizes=sizes))).volumes
+            except (ShoalError, TimeoutError) as error:
+                warnings.append(f"the list lacks volumes of node {node_name(view, node_id)}: {str(error) or 'timeout'}")
+
+        await asyncio.gather(*map(ask, node_ids))
+        return inventories, sorted(warnings)
+
+    # --- moves and failovers ------------------------------------------------------------------------------------
+
+    async def move(self, body: TransferBody) -> TransferView:
+        return await self._start(_request(TransferKind.MOVE, body), dry_run=body.dry_run)
+
+    async def failover(self, body: TransferBody) -> TransferView:
+        return await self._start(_request(TransferKind.FAILOVER, body), dry_run=body.dry_run)
+
+    async def _start(self, request: TransferRequest, *, dry_run: bool) -> TransferView:
+        manager = self._manager()
+        manager.control.require_level(3, f"a {request.kind.value} of volumes")
+        started: VolumeSet = await manager.execute(ops.TransferVolumes(request=request, dry_run=dry_run))
+        return listing.transfer_view(manager.store.view(), started)
+
+    async def transfer(self, transfer_id: str) -> TransferView:
+        if (found := listing.find_transfer(await self._manager().current_view(), transfer_id)) is None:
+            raise NotFound(f"no such transfer: {transfer_id}")
+        return found
+
+    # --- backups ------------------------------------------------------------------------------------------------
+
+    async def back_up(self, body: BackupBody) -> list[SnapshotView]:
+        """A service's backup goes on in the background, and the list is empty."""
+        if not body.volumes and not body.repository:
+            await self._manager().execute(ops.BackUpVolumes(ref=_required_name(body), slot=body.slot))
+            return []
+        if not body.volumes or not body.repository:
+            raise InvalidArgument("a backup that does not follow a service's labels needs --volume and --repository")
+        for name in (_required_name(body), *body.volumes):
+            check_name(name)
+        view = await self._view()
+        order = BackupOrder(
+            id=swarm_id(),
+            name=body.name,
+            volumes=sorted(set(body.volumes)),
+            repository=_repository(view, body),
+            owner="manual",
+            keep=settings.parse_retention(body.keep),
+            max_freeze_ns=duration_of({}, MAX_FREEZE),
+        )
+        result = await self._ask(view, self._chosen_node(view, body), Query(backup=order))
+        return [_shown(each) for each in result.snapshots]
+
+    async def snapshots(self, body: BackupBody) -> list[SnapshotView]:
+        view = await self._view()
+        return [_shown(each) for each in await self._snapshots(view, self._chosen_node(view, body), body)]
+
+    async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
+        found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
+        return [each for each in found if not body.name or _slot_of(each, body) is not None]
+
+    def _chosen_node(self, view: View | None, body: BackupBody) -> str:
+        """By default the node with the service's volumes, since a directory repository may exist only there."""
+        if view is None:
+            if body.node:
+                self._manager()  # raises why this host is no manager
+            return self._node_id
+        if body.node:
+            return find_node(view, body.node).id
+        service = view.service_named(body.name) if not body.volumes or not body.repository else None
+        homes = [slot.home for n, slot in sorted(service.slots.items()) if body.slot in (0, n)] if service else []
+        return next((each for each in homes if is_ready(view.get(Node, each))), self._node_id)
+
+    async def restore(self, body: BackupBody) -> Restored:
+        _required_name(body)
+        view = await self._view()
+        node_id = self._chosen_node(view, body)
+        snapshot = _chosen_snapshot(await self._snapshots(view, node_id, body), body)
+        names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body)
+        by_leader = body.replace and view is not None and bool(slot)
+        if body.replace and view is not None and not by_leader:
+            _require_unmanaged(view, node_id, names)
+        request = TransferRequest(
+            kind=TransferKind.RESTORE, service=body.name, slot=slot or 0, node=node_id, restored=names
+        )
+        if by_leader:
+            await self._start(request, dry_run=True)  # a refusal comes before the download
+        order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
+        result = await self._ask(view, node_id, Query(repository=_repository(view, body), restore=order))
+        return Restored(
+            snapshot=_shown(snapshot),
+            node=node_name(view, node_id) if view is not None else socket.gethostname(),
+            volumes=list(names if body.replace else names.values()),
+            set_aside=result.set_aside,
+            transfer=await self._start(request, dry_run=False) if by_leader else None,
+        )
+
+
+def _request(kind: TransferKind, body: TransferBody) -> TransferRequest:
+    if not body.service:
+        raise InvalidArgument("the service's name is empty: docker service ls lists the names")
+    return TransferRequest(kind=kind, service=body.service, slot=body.slot, node=body.node, force=body.force)
+
+
+def _required_name(body: BackupBody) -> str:
+    if not body.name:
+        raise InvalidArgument("the name of the service or of the backup is empty")
+    return body.name
+
+
+def _repository(view: View | None, body: BackupBody) -> Repository:
+    if not body.repository:
+        service: Service | None = view.service_named(body.name) if view is not None else None
+        if view is None or service is None or body.secret or body.credentials:
+            raise InvalidArgument(
+                "name a service with the label shoal.backup on a manager, or give --repository with its credentials"
+            )
+        return backups.repository_of(view, service)
+    settings.check_location(body.repository)
+    if body.secret and view is not None:
+        return backups.repository_with(view, body.repository, body.secret)
+    if not body.credentials:
+        raise InvalidArgument("--repository needs --credentials FILE, or on a manager --secret NAME")
+    settings.parse_credentials(body.credentials)
+    return Repository(location=body.repository, credentials=body.credentials)
+
+
+def _slot_of(snapshot: Snapshot, body: BackupBody) -> int | None:
+    """The slot of a service's snapshot; 0 for a backup without a service; None if the request does not mean it."""
+    service, _, number = snapshot.name.rpartition(".")
+    if service == body.name and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
+        return int(number)
+    return 0 if snapshot.name == body.name and not body.slot else None
+
+
+def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody) -> Snapshot:
+    matching = [each for each in snapshots if each.id.startswith(body.snapshot[:8])]
+    if not matching:
+        wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
+        raise NotFound(f"the repository has no {wanted} of {body.name}; shoald volume backups lists them")
+    if body.snapshot and len(matching) > 1:
+        raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
+    if len(names := sorted({each.name for each in matching})) > 1:
+        raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
+    return matching[-1]
+
+
+def _restored_names(snapshot: Snapshot, body: BackupBody) -> dict[str, str]:
+    volumes, now = body.volumes or snapshot.volumes, time.time_ns()
+    if unknown := sorted(set(volumes) - set(snapshot.volumes)):
+        raise NotFound(f"snapshot {snapshot.id} has no volume {unknown[0]} (it has {', '.join(snapshot.volumes)})")
+    if body.target and (body.replace or len(volumes) > 1):
+        raise InvalidArgument("--to names one new volume: select it with --volume, and leave out --replace")
+    return {name: body.target or old_copy_name(name, now, "restored") for name in volumes}
+
+
+def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
+    for each in view.all(VolumeSet):
+        members: list[Member] = each.members if each.node_id == node_id else []
+        if members and (shared := set(each.volumes) & set(names)):
+            raise InvalidArgument(
+                f"volume {min(shared)} belongs to service {members[0].service}, and this is no backup of that service. "
+                "Restore without --replace, and copy the data"
+            )
+
+
+def _shown(snapshot: Snapshot) -> SnapshotView:
+    return SnapshotView(
+        id=snapshot.id, name=snapshot.name, time=listing.time_text(snapshot.time), volumes=snapshot.volumes
+    )

@@ -1,0 +1,133 @@
+"""The swarm's volumes as users see them: what the nodes have, joined with the managers' state. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from api.types.objects import BackupStatus, Service
+from api.types.volumepeers import VolumeInfo
+from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
+from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
+from api.wire.volumenames import old_copy_name
+from base.clock import NS, rfc3339nano
+from manager.labels.volumelabels import volume_names
+from manager.store.view import View
+from manager.volumes.membership import may_run, node_name
+
+
+def time_text(ns: int) -> str:
+    return rfc3339nano(ns) if ns else ""
+
+
+def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
+    """`inventories`: of the nodes that answered. For the others, the volumes that the store knows are listed."""
+    rows = {
+        (node_id, each.name): SwarmVolume(
+            name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver, size=each.size
+        )
+        for node_id, volumes in inventories.items()
+        for each in volumes
+    }
+
+    def row(node_id: str, name: str) -> SwarmVolume:
+        unknown = SwarmVolume(name=name, node_id=node_id, node=node_name(view, node_id))
+        return (
+            rows.get((node_id, name), unknown) if node_id in inventories else rows.setdefault((node_id, name), unknown)
+        )
+
+    for service in view.all(Service):
+        for node_id, number, label in _places(view, service):
+            slot = service.slots.get(number)
+            for each in (row(node_id, name) for name in volume_names(service, number)):
+                each.slots = [*each.slots, label]
+                if slot is not None and slot.backup is not None and slot.home == node_id:
+                    each.backup = _backup(slot.backup)
+    for volume_set in view.all(VolumeSet):
+        for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
+            each.standby = _standby(view, volume_set.standby) if volume_set.standby is not None else None
+            each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
+            each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else ""
+        for old in volume_set.old_copies:
+            for name in old.volumes if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED) else ():
+                row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
+    return sorted(rows.values(), key=lambda each: (not each.slots, each.name, each.node))
+
+
+def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
+    """Each slot's node, number and name."""
+    if not service.spec.task_template.container_spec.mounts:
+        return
+    places = {(slot.home, number) for number, slot in service.slots.items() if slot.home}
+    homed = {number for _, number in places}
+    places |= {(t.node_id, t.slot) for t in view.tasks_of_service(service.id) if may_run(t) and t.slot not in homed}
+    for node_id, number in sorted(places):
+        yield node_id, number, f"{service.spec.name}.{number}" if number else service.spec.name
+
+
+def _old(old: OldCopy) -> str:
+    if old.kind is OldCopyKind.MOVED:
+        return f"old copy, kept until {time_text(old.expires_at)[:16].replace('T', ' ')} UTC"
+    return "old copy, kept until you remove it"
+
+
+def _progress(progress: Progress) -> CopyProgress | None:
+    if not progress.total_bytes:
+        return None
+    return CopyProgress(copied_bytes=progress.copied_bytes, total_bytes=progress.total_bytes)
+
+
+def _backup(status: BackupStatus) -> BackupView:
+    progress = Progress(copied_bytes=status.copied_bytes, total_bytes=status.total_bytes)
+    return BackupView(
+        snapshot=status.snapshot,
+        time=time_text(status.taken_at),
+        freeze_seconds=status.freeze_ns / NS,
+        error=status.error,
+        running=bool(status.run_id),
+        progress=_progress(progress) if status.run_id else None,
+    )
+
+
+def _standby(view: View, standby: Standby) -> StandbyView:
+    node_id = standby.node_id or standby.target
+    return StandbyView(
+        node=node_name(view, node_id) if node_id else "",
+        time=time_text(standby.taken_at),
+        freeze_seconds=standby.freeze_ns / NS,
+        error=standby.error,
+        progress=_progress(standby.progress),
+    )
+
+
+def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
+    transfer, standby = volume_set.transfer, volume_set.standby
+    assert transfer is not None
+    return TransferView(
+        id=transfer.id,
+        kind=transfer.kind.value,
+        state=transfer.phase.value,
+        source=node_name(view, volume_set.node_id),
+        target=node_name(view, transfer.target),
+        volumes=volume_set.volumes,
+        progress=_progress(transfer.progress),
+        message=transfer.waiting,
+        lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",
+        old_copies=[old_copy_name(name, transfer.generation) for name in volume_set.volumes],
+    )
+
+
+def find_transfer(view: View, transfer_id: str) -> TransferView | None:
+    for each in view.all(VolumeSet):
+        if each.transfer is not None and each.transfer.id == transfer_id:
+            return transfer_view(view, each)
+        for outcome in each.outcomes:
+            if outcome.id == transfer_id:
+                return TransferView(
+                    id=outcome.id,
+                    kind=outcome.kind.value,
+                    state="failed" if outcome.error else "done",
+                    target=node_name(view, outcome.target),
+                    volumes=each.volumes,
+                    message=outcome.error,
+                )
+    return None

@@ -1,0 +1,145 @@
+"""The labels for volumes that move, standby copies and backups. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple, TypeVar
+
+from api.errors import InvalidArgument
+from api.types.mountsharing import is_local_volume
+from api.types.objects import Service
+from api.types.swarm import ServiceSpec, TaskSpec
+from api.wire import backups, templates
+from base.clock import NS
+from manager.cron import schedule as cron
+from manager.labels.definitions import MOVE, VOLUMES, duration
+
+T = TypeVar("T")
+
+STANDBY: Final = "shoal.volumes.standby"
+KEEP_OLD: Final = "shoal.volumes.keep-old"
+MAX_FREEZE: Final = "shoal.volumes.max-freeze"
+BACKUP: Final = "shoal.backup"
+REPOSITORY: Final = "shoal.backup.repository"
+SECRET: Final = "shoal.backup.secret"
+KEEP: Final = "shoal.backup.keep"
+COMMAND: Final = "shoal.backup.command"
+TIMEZONE: Final = "shoal.backup.timezone"
+_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, SECRET, KEEP, COMMAND, TIMEZONE)
+PREFIX: Final = f"{VOLUMES}."
+
+_HOUR_NS: Final = 3600 * NS
+_DURATIONS: Final = {
+    STANDBY: (0, 5 * NS, 168 * _HOUR_NS, "5s to 168h"),
+    KEEP_OLD: (24 * _HOUR_NS, 0, 8760 * _HOUR_NS, "0s to 8760h"),
+    MAX_FREEZE: (30 * NS, NS, _HOUR_NS, "1s to 1h"),
+}
+"""Default, minimum, maximum, and the range in words."""
+_VARYING: Final = (".Node", ".Task.ID", ".Task.Name", ".Service.ID")
+
+
+class BackupPolicy(NamedTuple):
+    schedule: cron.CronSchedule
+    repository: str
+    secret: str
+    keep: dict[str, int]
+    command: str
+
+
+def moves(labels: Mapping[str, str]) -> bool:
+    return labels.get(VOLUMES) == MOVE
+
+
+def duration_of(labels: Mapping[str, str], name: str) -> int:
+    """The value of STANDBY (0: none), KEEP_OLD or MAX_FREEZE, in ns."""
+    default, least, most, _ = _DURATIONS[name]
+    value = duration(labels.get(name, ""), most)
+    return default if value is None or value < least else value
+
+
+def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
+    """None without the label. Raises InvalidArgument naming the label."""
+    if BACKUP not in labels:
+        return None
+    for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (SECRET, "backup-credentials")):
+        if not labels.get(name):
+            raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
+    _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
+    return BackupPolicy(
+        cron.parse(BACKUP, labels[BACKUP], TIMEZONE, labels.get(TIMEZONE, "")),
+        labels[REPOSITORY],
+        labels[SECRET],
+        _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
+        labels.get(COMMAND, ""),
+    )
+
+
+def _named(label: str, parse: Callable[[str], T], text: str) -> T:
+    try:
+        return parse(text)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"label {label}: {error.message}") from None
+
+
+def volume_names(service: Service, slot: int, template: TaskSpec | None = None) -> list[str]:
+    """The local volumes of a slot, with templates expanded."""
+    mounts = (template or service.spec.task_template).container_spec.mounts
+    known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+    names = set()
+    for mount in filter(is_local_volume, mounts):
+        try:
+            names.add(templates.expand(mount.source, known, "volume"))
+        except InvalidArgument:
+            continue  # the node rejects such a task
+    return sorted(names)
+
+
+def check(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for a wrong value, and for a service whose volumes cannot be moved or backed up."""
+    labels = spec.labels
+    for name in labels:
+        if name.startswith((PREFIX, f"{BACKUP}.")) and name not in _NAMES:
+            raise InvalidArgument(f"unknown label {name} (known: {', '.join(_NAMES)})")
+        if name.startswith(f"{BACKUP}.") and BACKUP not in labels:
+            raise InvalidArgument(f"label {name} needs the label {BACKUP} (example: {BACKUP}='0 3 * * *')")
+        if name in (STANDBY, KEEP_OLD) and not moves(labels):
+            raise InvalidArgument(f"label {name} needs the label {VOLUMES}={MOVE}")
+        if name in _DURATIONS:
+            _, least, most, words = _DURATIONS[name]
+            if (value := duration(labels[name], most)) is None or value < least:
+                raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
+    if backup_policy(labels) is not None:
+        _check_service(spec, BACKUP)
+    if moves(labels):
+        _check_service(spec, f"{VOLUMES}={MOVE}")
+        if not _restarts(spec):
+            raise InvalidArgument(
+                f"label {VOLUMES}={MOVE}: a move starts the task again, which the restart condition none, jobs and "
+                f"scheduled services do not allow. Use {VOLUMES}=stay"
+            )
+
+
+def _restarts(spec: ServiceSpec) -> bool:
+    policy = spec.task_template.restart_policy
+    return not cron.is_labelled(spec.labels) and (policy is None or policy.condition != "none")
+
+
+def _check_service(spec: ServiceSpec, label: str) -> None:
+    if spec.mode.on_each_node or spec.mode.is_job:
+        raise InvalidArgument(f"label {label} works only for replicated services, not in mode {spec.mode.name}")
+    mounts = [mount for mount in spec.task_template.container_spec.mounts if is_local_volume(mount)]
+    if not mounts:
+        raise InvalidArgument(
+            f"label {label}: the service has no named local volume (example: --mount source=data,target=/data)"
+        )
+    for mount in mounts:
+        driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+        if driver is not None and driver.options:
+            raise InvalidArgument(
+                f"label {label}: volume {mount.source} has driver options, so its data is not in Shoal's data root"
+            )
+        if "{{" in mount.source and any(name in mount.source for name in _VARYING):
+            raise InvalidArgument(
+                f"label {label}: the name of volume {mount.source} changes with the task or its node. "
+                "Use only {{.Task.Slot}} and {{.Service.Name}}"
+            )

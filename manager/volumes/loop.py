@@ -1,0 +1,203 @@
+"""The shell around the volume planners: it follows the store, and exchanges orders and reports with the nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from api.rpc.methods import Method
+from api.rpc.server import Handler, Peer
+from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
+from api.types.objects import Node, Service
+from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
+from api.types.volumesets import Phase, VolumeSet
+from base import faultpoint
+from base.clock import NS
+from base.ids import swarm_id
+from manager import operations as ops
+from manager.labels.volumelabels import BACKUP, moves
+from manager.store.memory import Change
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+from manager.volumes import backups, membership, orders, requests, standby, transfers
+
+log = logging.getLogger(__name__)
+
+SLEEP_MAX_S: Final = 10.0
+"""Expiry of old copies, and the patience with a standby node, are noticed this late."""
+NO_ORDERS: Final = VolumeOrders()
+
+
+class VolumeController:
+    """Lives as long as its manager; `run` lasts for a term as leader."""
+
+    def __init__(self, store: Store, notify: Callable[[Iterable[str]], None]) -> None:
+        """`notify`: the orders of these nodes have changed."""
+        self._store = store
+        self._notify = notify
+        self._orders: dict[str, VolumeOrders] | None = None
+        self._service_ids: set[str] = set()
+        """Services with any of the volume labels, or with state from them."""
+
+    def orders(self, node_id: str) -> VolumeOrders | None:
+        """None until this leader knows them: the node then keeps its last orders."""
+        return None if self._orders is None else self._orders.get(node_id, NO_ORDERS)
+
+    def rpc_handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
+        return {VOLUMES_REPORT: (NODES, self.report)}
+
+    def handlers(self) -> ops.Handlers:
+        return {ops.TransferVolumes: self.transfer, ops.BackUpVolumes: self.back_up}
+
+    async def run(self) -> None:
+        try:
+            async with self._store.watch(("services", "tasks", "nodes", "volumesets", "secrets")) as watch:
+                self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
+                while True:
+                    wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
+                    self._publish()
+                    loop = asyncio.get_running_loop()
+                    until = None if wake_at is None else loop.time() + self._sleep_s(wake_at)
+                    while until is None or loop.time() < until:
+                        batch = await watch.next(None if until is None else max(until - loop.time(), 0))
+                        if batch.rescan:
+                            self._service_ids |= {each.id for each in self._store.view().all(Service)}
+                        if any([self._matters(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
+                            break
+        finally:
+            self._orders = None
+
+    def _sleep_s(self, wake_at: int) -> float:
+        return min(max(wake_at - self._store.clock.now_ns(), 0) / NS, SLEEP_MAX_S)
+
+    def _matters(self, change: Change) -> bool:
+        if change.table == "tasks":
+            task = change.new or change.old
+            return task.service_id in self._service_ids or moves(task.labels)
+        if change.table == "services":
+            if change.new is not None and _is_relevant(change.new):
+                self._service_ids.add(change.id)
+            return change.id in self._service_ids
+        return change.table == "volumesets" or bool(self._service_ids or self._orders)
+
+    def _services(self, view: View) -> list[Service]:
+        found = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
+        return [service for service in found if service is not None and _is_relevant(service)]
+
+    def step(self, batch: Batch) -> int | None:
+        """One round of all planners. Returns when to look again, in ns."""
+        services = self._services(batch.view)
+        self._service_ids = {service.id for service in services}
+        return plan(batch, services, swarm_id)
+
+    def _publish(self) -> None:
+        view, before = self._store.view(), self._orders
+        self._orders = now = orders.orders_by_node(view, self._services(view), self._store.clock.now_ns())
+        if before is None:
+            self._notify(node.id for node in view.all(Node))
+        else:
+            if _transfers(before) != _transfers(now):
+                faultpoint.reach("copy.planned")
+            self._notify(node_id for node_id in {*before, *now} if before.get(node_id) != now.get(node_id))
+
+    async def report(self, report: VolumeReport, peer: Peer) -> VolumeReported:
+        """Acknowledged once it is durable."""
+        await self._store.update(
+            Component.ORCHESTRATOR, lambda batch: record(batch, self._services(batch.view), peer.node_id, report)
+        )
+        return VolumeReported()
+
+    async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
+        def change(batch: Batch) -> VolumeSet:
+            after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
+            if not operation.dry_run:
+                _put(batch, after)
+            return after
+
+        return await self._store.update(Component.CONTROL_API, change)
+
+    async def back_up(self, operation: ops.BackUpVolumes) -> None:
+        def change(batch: Batch) -> None:
+            batch.put_state(requests.with_backup(batch.view, operation.ref, operation.slot, batch.now, swarm_id))
+
+        await self._store.update(Component.CONTROL_API, change)
+
+
+def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
+    return {(order.id, order.phase) for each in by_node.values() for order in each.transfers}
+
+
+def _is_relevant(service: Service) -> bool:
+    labels = service.spec.labels
+    return moves(labels) or BACKUP in labels or any(slot.backup is not None for slot in service.slots.values())
+
+
+def plan(batch: Batch, services: Sequence[Service], new_id: Callable[[], str]) -> int | None:
+    """Sets change one at a time, because the decision for one depends on the others; each change begins a new round."""
+    view, now = batch.view, batch.now
+    sets = membership.reconciled(view, services, new_id)
+    wakes = [now + int(SLEEP_MAX_S * NS)] if sets else []
+    if changed := [each for each in sets if each != view.get(VolumeSet, each.id)]:
+        for each in changed:
+            batch.put(each)
+        return now
+    for stored in sets:
+        step = transfers.advance(view, _without_lost_copies(view, stored), now, new_id)
+        after = standby.planned(view, step.volume_set, now, new_id)
+        wakes += [] if step.wake_at is None else [step.wake_at]
+        if _is_obsolete(view, after):
+            batch.delete(stored)
+        elif after != stored:
+            _put(batch, after)
+        for task in step.stop:
+            batch.put(task)
+        if batch.actions:
+            break
+    for stored_service in services:
+        service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
+        service, wake_at = backups.planned(view, service, now, new_id)
+        wakes += [] if wake_at is None else [wake_at]
+        if service != stored_service and not batch.full:
+            batch.put_state(service)
+    return min(wakes, default=None)
+
+
+def _without_lost_copies(view: View, volume_set: VolumeSet) -> VolumeSet:
+    """A node that has left the swarm takes no more orders."""
+    return replace(volume_set, old_copies=[old for old in volume_set.old_copies if view.get(Node, old.node_id)])
+
+
+def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
+    if volume_set.transfer is not None or volume_set.old_copies:
+        return False
+    dormant = next(membership.services_of(view, volume_set), None) is None
+    nodes = (volume_set.node_id, volume_set.standby.node_id if volume_set.standby is not None else "")
+    return not volume_set.members or (dormant and not any(view.get(Node, node_id) for node_id in nodes))
+
+
+def record(batch: Batch, services: Sequence[Service], node_id: str, report: VolumeReport) -> None:
+    report = replace(report, error=report.error[:1000], snapshot=report.snapshot[:64])
+    for stored in batch.view.all(VolumeSet):
+        if (after := orders.reported(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:
+            _put(batch, after)
+    for service in services:
+        if (updated := backups.reported(service, node_id, report, batch.now)) != service:
+            batch.put_state(updated)
+
+
+def _put(batch: Batch, after: VolumeSet) -> None:
+    """Logs the start and the end of a transfer."""
+    stored, volumes = batch.view.get(VolumeSet, after.id), ",".join(after.volumes)
+    before = stored.transfer if stored is not None else None
+    if before is None and after.transfer is not None:
+        log.info("volume %s started volumes=%s target=%s", after.transfer.kind.value, volumes, after.transfer.target)
+    elif before is not None and after.transfer is None:
+        error = after.outcomes[-1].error
+        text = f"failed error={error}" if error else "finished"
+        log.log(logging.WARNING if error else logging.INFO, "volume %s %s volumes=%s", before.kind.value, text, volumes)
+    batch.put(after)

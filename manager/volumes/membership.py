@@ -1,0 +1,111 @@
+"""Which slots and volumes belong to which set. Pure.
+
+A set only grows. A volume that a new spec drops still moves with the others, so a rollback finds it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.types.objects import Node, Service, Task, TaskState
+from api.types.volumesets import Member, VolumeSet
+from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumesets import find_set
+from manager.store.view import View
+
+
+def reconciled(view: View, services: Sequence[Service], new_id: Callable[[], str]) -> list[VolumeSet]:
+    """All sets, with their members as the services are now. A set without members only waits for its old copies."""
+    sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
+    for service in services:
+        for number, slot in service.slots.items() if moves(service.spec.labels) else ():
+            member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
+            found = find_set((each for each in sets.values() if each.members), member, volumes, slot.home)
+            if found is None and slot.home and volumes:
+                found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=slot.home)
+            if found is not None:
+                sets[found.id] = _joined(found, [member], volumes)
+    return _merged(list(sets.values()))
+
+
+def slot_volumes(view: View, service: Service, number: int) -> list[str]:
+    """Of the current spec, and of the slot's tasks that still have an older one."""
+    names = set(volume_names(service, number))
+    for task in filter(may_run, view.tasks_of_slot(service.id, number)):
+        names.update(volume_names(service, number, task.spec))
+    return sorted(names)
+
+
+def may_run(task: Task) -> bool:
+    """Whether a node has the task, and has not reported its end."""
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
+    """A removed service stays a member, so that it finds its data when it is created again. Nobody leaves during a
+    transfer, which the member's tasks must wait for."""
+
+    def stays(member: Member) -> bool:
+        service = view.service_named(member.service)
+        if service is None or volume_set.transfer is not None:
+            return True
+        shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
+        return moves(service.spec.labels) and shares
+
+    members = list(filter(stays, volume_set.members))
+    return volume_set if members == volume_set.members else replace(volume_set, members=members)
+
+
+def _joined(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:
+    return replace(
+        volume_set,
+        members=list(dict.fromkeys([*volume_set.members, *members])),
+        volumes=sorted({*volume_set.volumes, *volumes}),
+    )
+
+
+def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
+    """Two sets on one node become one when a new spec makes them share a volume."""
+    owners: dict[tuple[str, str], int] = {}
+    for position, each in enumerate(sets):
+        keys = [(each.node_id, name) for name in each.volumes] if each.members and each.transfer is None else []
+        first = next((owners[key] for key in keys if key in owners), position)
+        if first != position:
+            sets[first] = _joined(sets[first], each.members, each.volumes)
+            sets[position] = replace(each, members=[])
+        owners |= dict.fromkeys(keys, first)
+    return sets
+
+
+def services_of(view: View, volume_set: VolumeSet) -> Iterator[tuple[Service, int]]:
+    """The members whose service exists, each with its slot."""
+    for member in volume_set.members:
+        if (service := view.service_named(member.service)) is not None:
+            yield service, member.slot
+
+
+def tasks_on_source(view: View, volume_set: VolumeSet) -> list[Task]:
+    """The members' tasks that may run on the current copy, also those of a removed service."""
+    members = {(member.service, member.slot) for member in volume_set.members}
+    tasks = view.tasks_on_node(volume_set.node_id)
+    return [task for task in tasks if may_run(task) and (task.service_name, task.slot) in members]
+
+
+def with_homes(view: View, service: Service, sets: Sequence[VolumeSet], now: int) -> Service:
+    """The service with the home nodes of its slots as the sets have them."""
+    slots = dict(service.slots)
+    for each in sets:
+        for member in each.members:
+            slot = slots.get(member.slot) if member.service == service.spec.name else None
+            if slot is not None and slot.home != each.node_id:
+                # Later than every task, whatever the clock of the last leader was: an old task must not undo this.
+                created = (task.meta.created_at + 1 for task in view.tasks_of_slot(service.id, member.slot))
+                slots[member.slot] = replace(slot, home=each.node_id, home_since=max([now, *created]))
+    return service if slots == service.slots else replace(service, slots=slots)
+
+
+def node_name(view: View, node_id: str) -> str:
+    node = view.get(Node, node_id)
+    return (node.description.hostname if node is not None and node.description is not None else "") or node_id

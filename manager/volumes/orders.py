@@ -1,0 +1,144 @@
+"""Each node's orders, derived from the store, and the effect of its reports. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from api.types.objects import Node, Service, Task
+from api.types.peers import PeerAddress
+from api.types.swarm import ContainerSpec, TaskSpec
+from api.types.volumeorders import ServeOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeOrders, VolumeReport
+from api.types.volumesets import OldCopy, OldCopyKind, Phase, TransferKind, VolumeSet
+from manager.labels.volumelabels import MAX_FREEZE, duration_of
+from manager.spec.peers import address_of
+from manager.store.view import View
+from manager.volumes import backups, standby, transfers
+from manager.volumes.membership import services_of
+from manager.volumes.targets import is_ready
+
+Orders = defaultdict[str, VolumeOrders]
+
+
+def orders_by_node(view: View, services: Iterable[Service], now: int) -> dict[str, VolumeOrders]:
+    orders: Orders = defaultdict(VolumeOrders)
+    for each in view.all(VolumeSet):
+        node = view.get(Node, each.node_id)
+        source = address_of(node) if node is not None else PeerAddress(node_id=each.node_id)
+        _transfer(view, each, source, orders)
+        _standby(view, each, source if is_ready(node) else None, orders)
+        for old in each.old_copies:
+            orders[old.node_id].set_aside.append(_set_aside(each, old, is_ready(node), now))
+        if _is_unused(view, each):
+            orders[each.node_id].unused[each.id] = each.volumes
+    # One backup at a time for each repository: restic cannot create or prune it beside another run.
+    repositories = set()
+    waiting = (each for service in services for each in backups.orders(view, service, now))
+    for status, order in sorted(waiting, key=lambda each: (each[0].started_at, each[0].run_id)):
+        if order.repository.location not in repositories:
+            repositories.add(order.repository.location)
+            orders[status.node_id].backups.append(order)
+    return dict(orders)
+
+
+def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Orders) -> None:
+    transfer = volume_set.transfer
+    if transfer is None:
+        return
+    services = [service for service, _ in services_of(view, volume_set)]
+    orders[transfer.target].transfers.append(
+        TransferOrder(
+            id=transfer.id,
+            set_id=volume_set.id,
+            kind=transfer.kind,
+            phase=transfer.phase,
+            source=source,
+            volumes=volume_set.volumes,
+            generation=transfer.generation,
+            restored=transfer.restored,
+            images=[_image_of(each) for each in services],
+        )
+    )
+    if transfer.kind is TransferKind.MOVE:
+        orders[volume_set.node_id].serve.append(
+            ServeOrder(
+                id=transfer.id,
+                peer=transfer.target,
+                volumes=volume_set.volumes,
+                final=transfer.phase is Phase.FINISHING,
+            )
+        )
+
+
+def _image_of(service: Service) -> Task:
+    template = service.spec.task_template
+    spec = TaskSpec(
+        container_spec=ContainerSpec(image=template.container_spec.image), pinned_image=template.pinned_image
+    )
+    return Task(id="", spec=spec, registry_auth=service.registry_auth)
+
+
+def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orders: Orders) -> None:
+    state, interval = volume_set.standby, standby.interval_ns(view, volume_set)
+    if state is None:
+        return
+    paused = volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING
+    refreshes = source is not None and interval and state.target not in ("", volume_set.node_id) and not paused
+    for node_id in {state.node_id, state.target} - {""}:
+        order = StandbyOrder(set_id=volume_set.id)
+        if refreshes and node_id == state.target:
+            order = replace(order, source=source, interval_ns=interval, generation=volume_set.generation)
+        orders[node_id].standbys.append(order)
+    if refreshes:
+        limit = min(duration_of(service.spec.labels, MAX_FREEZE) for service, _ in services_of(view, volume_set))
+        serve = ServeOrder(id=volume_set.id, peer=state.target, volumes=volume_set.volumes, max_freeze_ns=limit)
+        orders[volume_set.node_id].serve.append(serve)
+
+
+def _set_aside(volume_set: VolumeSet, old: OldCopy, current_is_up: bool, now: int) -> SetAsideOrder:
+    """An old copy does not expire while the node with the current copy is down: it may be all that is left."""
+    expired = old.kind is OldCopyKind.ABORTED or (old.kind is OldCopyKind.MOVED and old.expires_at <= now)
+    return SetAsideOrder(
+        id=old.id,
+        volumes=old.volumes,
+        generation=old.generation,
+        exact=old.kind is OldCopyKind.ABORTED,
+        renamed=old.set_aside,
+        remove=expired and current_is_up,
+        standby_of=volume_set.id if old.kind is OldCopyKind.STANDBY else "",
+    )
+
+
+def _is_unused(view: View, volume_set: VolumeSet) -> bool:
+    dormant = bool(volume_set.members) and next(services_of(view, volume_set), None) is None
+    return dormant and volume_set.transfer is None
+
+
+def reported(
+    view: View, volume_set: VolumeSet, node_id: str, report: VolumeReport, now: int, new_id: Callable[[], str]
+) -> VolumeSet:
+    """The set after a node's report. Only the node that got an order can report on it."""
+    transfer, state = volume_set.transfer, volume_set.standby
+    if transfer is not None and (report.id, node_id) == (transfer.id, transfer.target):
+        if report.error and not report.retrying:
+            return transfers.failed(volume_set, report.error, now)
+        if report.done and transfer.phase is Phase.FINISHING:
+            return transfers.finished(view, volume_set, now)
+        progress = report.progress or transfer.progress
+        transfer = replace(transfer, ready=transfer.ready or report.ready, progress=progress)
+        return replace(volume_set, transfer=replace(transfer, waiting=report.error or transfer.waiting))
+    if report.id == volume_set.id and report.gone:
+        removed = node_id == volume_set.node_id and _is_unused(view, volume_set)
+        # Its node then keeps a standby copy as ordinary volumes: the source may be gone because a disk was lost.
+        return replace(volume_set, members=[], standby=None) if removed else volume_set
+    if report.id == volume_set.id and state is not None and node_id == state.target:
+        return standby.reported(volume_set, report, new_id)
+    old_copies = []
+    for old in volume_set.old_copies:
+        if (report.id, node_id) != (old.id, old.node_id):
+            old_copies.append(old)
+        elif not report.done:
+            old_copies.append(replace(old, set_aside=old.set_aside or report.ready, error=report.error))
+    return replace(volume_set, old_copies=old_copies)

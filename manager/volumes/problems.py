@@ -1,0 +1,100 @@
+"""What is wrong with a service's backups, standby copy and moves. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from api.errors import InvalidArgument
+from api.types.objects import Node, Service
+from api.types.overview import Problem
+from api.types.volumesets import OldCopyKind, VolumeSet
+from api.wire.volumenames import old_copy_name
+from base.clock import NS
+from manager.controlapi.pendingreasons import span
+from manager.labels import volumelabels as labels
+from manager.store.view import View
+from manager.volumes import backups, standby
+from manager.volumes.membership import node_name
+from manager.volumes.targets import is_ready
+
+OVERDUE_NS: Final = 3600 * NS
+"""A backup is overdue this long after its scheduled time."""
+STANDBY_SLACK_NS: Final = 60 * NS
+
+
+def is_watched(service: Service) -> bool:
+    return labels.moves(service.spec.labels) or labels.BACKUP in service.spec.labels
+
+
+def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
+    if not is_watched(service):
+        return
+    name = service.spec.name
+    found = list(_backups(view, service, now))
+    for each in view.all(VolumeSet):
+        if any(member.service == name for member in each.members):
+            found += [*_transfer(view, each), *_standby(view, each, name, now), *_old_copies(view, each)]
+    for what, why, hint in found:
+        yield Problem(about="volumes", kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
+
+
+def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str, str]]:
+    name = service.spec.name
+    try:
+        policy = labels.backup_policy(service.spec.labels)
+        if policy is None:
+            return
+        backups.repository_of(view, service)
+    except InvalidArgument as error:
+        yield f"{name} cannot be backed up", error.message, "correct the labels or the secret"
+        return
+    for number, slot in sorted(service.slots.items()):
+        status, hint = slot.backup, f"shoald volume backup {name} tries again now"
+        if status is None or slot.removed_at:
+            continue
+        last = (
+            f"the last backup is {span(max(now - status.taken_at, 0))} old" if status.taken_at else "it has no backup"
+        )
+        if status.error:
+            yield f"The backup of {name}.{number} failed", f"{status.error}; {last}", hint
+        elif now > policy.schedule.next(max(status.taken_at, status.since)) + OVERDUE_NS:
+            yield f"The backup of {name}.{number} is overdue", last, "shoald volume ls shows its progress"
+
+
+def _transfer(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+    if volume_set.blocked:
+        what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {node_name(view, volume_set.node_id)}"
+        yield what, volume_set.blocked, "remove the cause; the move is retried, or at once by shoald volume move"
+
+
+def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[tuple[str, str, str]]:
+    state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
+    if state is None or volume_set.transfer is not None:
+        return
+    age = f"the standby copy is {span(max(now - state.taken_at, 0))} old" if state.taken_at else "there is no copy yet"
+    late = now > max(state.taken_at, state.since) + 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
+    if not is_ready(view.get(Node, volume_set.node_id)):
+        if state.taken_at:
+            what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
+            yield what, age, f"if the node does not come back: shoald volume failover {service}"
+    elif state.error:
+        yield f"The standby copy of {volumes} is not refreshed", f"{state.error}; {age}", "remove the cause"
+    elif state.target and not is_ready(view.get(Node, state.target)):
+        what = f"The standby node of {volumes}, {node_name(view, state.target)}, is down"
+        yield what, age, "bring it back; otherwise another node takes over"
+    elif late:
+        yield f"The standby copy of {volumes} is late", age, "shoald volume ls shows its progress"
+
+
+def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+    for old in volume_set.old_copies:
+        node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
+        if old.error:
+            yield f"Node {node} cannot put away an old copy of {', '.join(old.volumes)}", old.error, "remove the cause"
+        elif old.kind is OldCopyKind.REPLACED and old.set_aside:
+            yield (
+                f"Node {node} keeps the data that a failover or restore replaced",
+                "it may have writes that the current copy lacks",
+                f"take what you need from it, then run on {node}: docker volume rm {' '.join(names)}",
+            )

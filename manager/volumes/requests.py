@@ -1,0 +1,142 @@
+"""Users' requests for a move, a failover, a restore or a backup, checked against the store. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.objects import BackupStatus, Node, Service
+from api.types.volumeorders import TransferRequest
+from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
+from manager.controlapi.lookup import find_node, find_service
+from manager.labels.definitions import MOVE, VOLUMES
+from manager.labels.volumelabels import STANDBY, moves, volume_names
+from manager.store.view import View
+from manager.volumes import backups, targets, transfers
+from manager.volumes.membership import node_name
+
+
+def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
+    """The set with the requested transfer. Raises NotFound, InvalidArgument or Conflict with the reason."""
+    if request.kind is TransferKind.RESTORE:
+        volume_set, target = _restore(view, request, new_id)
+    else:
+        volume_set = set_of(view, request.service, request.slot)
+        _require_idle(volume_set)
+        target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
+    after = transfers.begun(volume_set, request.kind, target, now, new_id())
+    assert after.transfer is not None
+    return replace(after, transfer=replace(after.transfer, requested=True, restored=request.restored))
+
+
+def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:
+    service = find_service(view, service_ref)
+    name = service.spec.name
+    _require_label(service)
+    sets = {member.slot: each for each in view.all(VolumeSet) for member in each.members if member.service == name}
+    if not sets:
+        raise Conflict(f"service {name} has no volumes yet: none of its tasks has started")
+    return sets[chosen_slot(service, sets, slot)]
+
+
+def chosen_slot(service: Service, slots: Collection[int], slot: int) -> int:
+    """`slot` 0 means the only slot that is not scaled away."""
+    present = [each for each in slots if each not in service.slots or not service.slots[each].removed_at] or [*slots]
+    if not slot and len(present) == 1:
+        return present[0]
+    if slot not in slots:
+        numbers = ", ".join(map(str, sorted(slots)))
+        raise InvalidArgument(f"service {service.spec.name} has volumes in slots {numbers}: choose one with --slot")
+    return slot
+
+
+def _require_label(service: Service) -> None:
+    if not moves(service.spec.labels):
+        raise Conflict(
+            f"service {service.spec.name} does not have the label {VOLUMES}={MOVE}. Add it: "
+            f"docker service update -d --label-add {VOLUMES}={MOVE} {service.spec.name}"
+        )
+
+
+def _require_idle(volume_set: VolumeSet) -> None:
+    if volume_set.transfer is not None:
+        raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoald volume ls")
+
+
+def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
+    if reason := targets.refusal(view, volume_set):
+        raise Conflict(f"cannot move the volumes: {reason}")
+    ranked, refused = targets.candidates(view, volume_set)
+    if request.node:
+        target = find_node(view, request.node).id
+        if target not in ranked:
+            reason = refused.get(target, "they are there already")
+            raise Conflict(f"cannot move the volumes to node {node_name(view, target)}: {reason}")
+        return target
+    if (best := transfers.preferred(volume_set, ranked)) is None:
+        raise Conflict(f"cannot move the volumes: {targets.no_target(view, refused)}")
+    return best
+
+
+def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
+    standby = volume_set.standby
+    if standby is None or not standby.node_id:
+        raise Conflict(f"service {request.service} has no standby copy (label {STANDBY}). Restore a backup instead")
+    if targets.is_ready(view.get(Node, volume_set.node_id)) and not request.force:
+        raise Conflict(
+            f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoald volume move loses "
+            "nothing. Use --force to start from the standby copy anyway"
+        )
+    _require_usable(view, volume_set, standby.node_id)
+    return standby.node_id
+
+
+def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
+    name = node_name(view, node_id)
+    if not targets.is_ready(view.get(Node, node_id)):
+        raise Conflict(f"node {name} is down")
+    if any(old.node_id == node_id and not old.set_aside and old.kind is not OldCopyKind.STANDBY
+           for old in volume_set.old_copies):  # fmt: skip
+        raise Conflict(f"node {name} has not set aside an old copy of the volumes yet; see shoald volume ls")
+    for other in view.all(VolumeSet):
+        shared = set(other.volumes) & set(volume_set.volumes)
+        if other.id != volume_set.id and other.members and other.node_id == node_id and shared:
+            raise Conflict(f"node {name} has another volume named {min(shared)}")
+
+
+def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
+    """For a service that does not exist or has not started, the new set tells its first task where the data is."""
+    target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
+    if (service := view.service_named(request.service)) is not None:
+        _require_label(service)
+        if set(volume_names(service, request.slot)).isdisjoint(request.restored):
+            raise Conflict(f"service {request.service} mounts none of the volumes {', '.join(request.restored)}")
+    found = next((each for each in view.all(VolumeSet) if member in each.members), None)
+    volume_set = found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target)
+    _require_idle(volume_set)
+    missing = sorted(set(volume_set.volumes) - set(request.restored))
+    if missing and target != volume_set.node_id and targets.is_ready(view.get(Node, volume_set.node_id)):
+        raise Conflict(
+            f"the backup lacks volume {missing[0]}, which would stay behind. Restore onto node "
+            f"{node_name(view, volume_set.node_id)}, or move the volumes first"
+        )
+    volume_set = replace(volume_set, volumes=sorted({*volume_set.volumes, *request.restored}))
+    _require_usable(view, volume_set, target)
+    return volume_set, target
+
+
+def with_backup(view: View, service_ref: str, slot: int, now: int, new_id: Callable[[], str]) -> Service:
+    """The service with a backup of one slot, or of all, under way. A backup that runs already is not repeated."""
+    service = find_service(view, service_ref)
+    backups.repository_of(view, service)
+    slots = {n: each for n, each in service.slots.items() if each.home and (n == slot or not (slot or each.removed_at))}
+    if not slots:
+        raise NotFound(f"service {service.spec.name} has no volumes" + (f" in slot {slot}" if slot else " yet"))
+    for number, each in slots.items():
+        status = each.backup or BackupStatus(since=now)
+        if status.run_id:
+            raise Conflict(f"a backup of {service.spec.name}.{number} is under way; see shoald volume ls")
+        slots[number] = replace(each, backup=backups.started(status, each, now, new_id()))
+    return replace(service, slots=service.slots | slots)

@@ -1,0 +1,95 @@
+"""Which node keeps the standby copy of a set. Pure.
+
+The last complete copy is given up only after another node has a complete one, or when the label is removed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.objects import Node
+from api.types.volumeorders import VolumeReport
+from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, VolumeSet
+from base.clock import NS
+from manager.labels.volumelabels import STANDBY, duration_of
+from manager.store.view import View
+from manager.volumes import targets
+from manager.volumes.membership import services_of
+
+PATIENCE_NS: Final = 5 * 60 * NS
+"""How long a standby node may be down, or fail to make its first copy, before another node takes over."""
+
+
+def interval_ns(view: View, volume_set: VolumeSet) -> int:
+    """The shortest interval that a member asks for; 0: none."""
+    wanted = (duration_of(service.spec.labels, STANDBY) for service, _ in services_of(view, volume_set))
+    return min(filter(None, wanted), default=0)
+
+
+def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
+    standby = volume_set.standby or Standby()
+    if volume_set.transfer is not None:
+        return volume_set
+    if not interval_ns(view, volume_set):
+        # Without any of its services the set keeps its copy: a stack may be removed and deployed again.
+        dormant = volume_set.members and next(services_of(view, volume_set), None) is None
+        return volume_set if dormant else replace(_discarded(volume_set, standby.node_id, new_id), standby=None)
+    if standby.node_id == volume_set.node_id or (standby.node_id and view.get(Node, standby.node_id) is None):
+        volume_set = _discarded(volume_set, standby.node_id, new_id)
+        standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
+    if not targets.is_ready(view.get(Node, volume_set.node_id)) or _keeps_target(view, volume_set, standby, now):
+        return replace(volume_set, standby=standby)
+    ranked, refused = targets.candidates(view, volume_set)
+    ranked = [node_id for node_id in ranked if not _discards(volume_set, node_id)]
+    if not ranked:
+        return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
+    load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
+    target = min(ranked, key=lambda node_id: (node_id == standby.target, node_id != standby.node_id, load[node_id]))
+    return replace(volume_set, standby=replace(standby, target=target, since=now, error="", progress=Progress()))
+
+
+def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
+    node = view.get(Node, standby.target)
+    if node is None or node.id == volume_set.node_id or node.spec.availability == "drain":
+        return False
+    if not targets.is_ready(node):
+        return now < node.meta.updated_at + PATIENCE_NS
+    if standby.error and now > max(standby.since, standby.taken_at + interval_ns(view, volume_set)) + PATIENCE_NS:
+        return False
+    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node)
+
+
+def _discards(volume_set: VolumeSet, node_id: str) -> bool:
+    return any(old.kind is OldCopyKind.STANDBY and old.node_id == node_id for old in volume_set.old_copies)
+
+
+def _discarded(volume_set: VolumeSet, node_id: str, new_id: Callable[[], str]) -> VolumeSet:
+    if not node_id:
+        return volume_set
+    old = OldCopy(id=new_id(), kind=OldCopyKind.STANDBY, node_id=node_id, volumes=volume_set.volumes, generation=0)
+    return replace(volume_set, old_copies=[*volume_set.old_copies, old])
+
+
+def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], str]) -> VolumeSet:
+    """After a report of the standby's target."""
+    standby = volume_set.standby
+    assert standby is not None
+    if not report.done:
+        error = report.error if report.progress is None else standby.error
+        return replace(volume_set, standby=replace(standby, error=error, progress=report.progress or Progress()))
+    if standby.node_id != standby.target:
+        if volume_set.transfer is not None:  # a failover counts on the copy that it has announced
+            return volume_set
+        volume_set = _discarded(volume_set, standby.node_id, new_id)
+    fresh = Standby(
+        target=standby.target,
+        node_id=standby.target,
+        taken_at=report.taken_at,
+        freeze_ns=report.freeze_ns,
+        since=standby.since,
+    )
+    return replace(volume_set, standby=fresh)

@@ -1,0 +1,114 @@
+"""Whether a set of volumes has to move, whether it can, and where to. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
+from api.types.volumesets import OldCopyKind, VolumeSet
+from manager.labels import canary
+from manager.labels.definitions import MOVE, VOLUMES
+from manager.labels.volumelabels import volume_names
+from manager.orchestrator.slots import meets
+from manager.scheduler.decide import rank_nodes
+from manager.spec.peers import has_peer_channel
+from manager.store.view import View
+from manager.volumes.membership import may_run, node_name, services_of
+
+
+def is_ready(node: Node | None) -> bool:
+    return node is not None and node.status.state is NodeState.READY
+
+
+def must_move(view: View, volume_set: VolumeSet) -> bool:
+    """Whether the set's node is drained, or does not meet the constraints of a member. A paused node keeps its data."""
+    node = view.get(Node, volume_set.node_id)
+    if node is None or node.spec.availability == "pause" or next(services_of(view, volume_set), None) is None:
+        return False
+    return node.spec.availability == "drain" or not meets_constraints(view, volume_set, node)
+
+
+def meets_constraints(view: View, volume_set: VolumeSet, node: Node) -> bool:
+    return all(meets(node, task.spec) for task in _next_tasks(view, volume_set))
+
+
+def _next_tasks(view: View, volume_set: VolumeSet) -> list[Task]:
+    """For each member, a task like the one that would start after a move."""
+    return [_next_task(view, service, slot) for service, slot in services_of(view, volume_set)]
+
+
+def _next_task(view: View, service: Service, slot: int) -> Task:
+    live = [task for task in view.tasks_of_slot(service.id, slot) if task.desired_state <= TaskState.RUNNING]
+    template = service.spec.task_template
+    if (promoted := canary.promoted_spec(service)) is not None:
+        leaves = any(task.eviction and task.eviction.cause is EvictionCause.CONSTRAINT for task in live)
+        template = template if leaves else live[-1].spec if live else promoted.task_template
+    task = live[-1] if live else Task(id="", service_id=service.id, slot=slot, endpoint=service.endpoint)
+    return replace(task, spec=template, labels=service.spec.labels, desired_state=TaskState.RUNNING, node_id="")
+
+
+def refusal(view: View, volume_set: VolumeSet) -> str:
+    """Why the volumes cannot leave their node now; empty if they can."""
+    node, name = view.get(Node, volume_set.node_id), node_name(view, volume_set.node_id)
+    if node is None or not is_ready(node):
+        return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
+    if not has_peer_channel(node):
+        return f"node {name} runs a release that cannot copy volumes. Upgrade it"
+    for service, volume in _other_users(view, volume_set):
+        return (
+            f"service {service} also uses volume {volume} on node {name}. Give it the label {VOLUMES}={MOVE}, so "
+            "that both move together"
+        )
+    return ""
+
+
+def _other_users(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str]]:
+    """Services outside the set that use one of its volumes on its node, or are bound to return there."""
+    members = {member.service for member in volume_set.members}
+    for service in view.all(Service):
+        if service.spec.name in members or not service.spec.task_template.container_spec.mounts:
+            continue
+        tasks = [task for task in view.tasks_of_service(service.id) if may_run(task)]
+        slots = {task.slot for task in tasks if task.node_id == volume_set.node_id}
+        if VOLUMES in service.spec.labels:
+            slots |= {number for number, slot in service.slots.items() if slot.home == volume_set.node_id}
+        for slot in slots:
+            yield from ((service.spec.name, name) for name in volume_names(service, slot) if name in volume_set.volumes)
+
+
+def candidates(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
+    """The other nodes that can take the volumes and all their tasks, the best first; and why the rest cannot."""
+    nodes = [node for node in view.all(Node) if node.id != volume_set.node_id]
+    ranked, refused = rank_nodes(_next_tasks(view, volume_set), nodes, view.all(Task))
+    for node in nodes:
+        if not has_peer_channel(node):
+            refused.setdefault(node.id, "it runs an older release")
+    for other in view.all(VolumeSet):
+        if shared := sorted(set(other.volumes) & set(volume_set.volumes)):
+            for node_id, reason in _occupied(other, other.id == volume_set.id):
+                refused.setdefault(node_id, reason.format(shared[0]))
+    refused.pop(volume_set.node_id, None)
+    return [node_id for node_id in ranked if node_id not in refused], refused
+
+
+def _occupied(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:
+    if not own and other.members:
+        yield other.node_id, "it has another volume named {}"
+        if other.transfer is not None:
+            yield other.transfer.target, "another volume named {} is moving there"
+    for old in other.old_copies:
+        if not old.set_aside and old.kind is not OldCopyKind.STANDBY:
+            yield old.node_id, "it has not set aside an old copy of {} yet"
+
+
+def no_target(view: View, refused: dict[str, str]) -> str:
+    by_reason: dict[str, list[str]] = {}
+    for node_id, reason in refused.items():
+        by_reason.setdefault(reason, []).append(node_name(view, node_id))
+    reasons = sorted(
+        f"{', '.join(sorted(names)) if len(names) <= 3 else f'{len(names)} nodes'}: {reason}"
+        for reason, names in by_reason.items()
+    )
+    return f"no other node is suitable ({'; '.join(reasons)})" if reasons else "the swarm has no other node"

@@ -1,0 +1,214 @@
+"""Moves, standby copies and backups on a swarm, as an operator uses them."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+
+import pytest
+
+from lab import swarm
+from tests.e2e.client import Docker, Today
+from tests.e2e.services import spec
+from tests.support.volumes import CREDENTIALS, Writer, copies, docker
+
+MOVE = {"shoal.volumes": "move"}
+
+
+def other(worker):
+    return {"w1": "w2", "w2": "w1"}[worker]
+
+
+@pytest.fixture
+def lab(swarm_lab):
+    yield swarm_lab
+    swarm_lab.heal()
+    for worker in ("w1", "w2"):
+        swarm_lab.docker("m1", "node", "update", "--availability", "active", worker)
+
+
+def backup_labels(lab, name, repository, **more):
+    repository.mkdir(exist_ok=True)
+    Today(lab.socket("m1")).ok("secret", "create", name, "-", stdin=CREDENTIALS)
+    labels = {"shoal.backup": "0 3 1 1 *", "shoal.backup.repository": str(repository), "shoal.backup.secret": name}
+    return labels | {f"shoal.backup.{key}": value for key, value in more.items()}
+
+
+def test_a_drain_moves_the_volumes_with_the_task(lab):
+    writer = Writer(lab, "drained", "m2")
+    first = writer.create(MOVE)
+    docker(lab, "m1", "node", "update", "--availability", "drain", first)
+    writer.running(other(first))
+    old_a, old_b = writer.old_copies(first)
+    assert writer.lines(other(first)) >= writer.lines(first, old_a) == writer.lines(first, old_b) > 0
+    assert (writer.path(other(first)) / "log").read_text().startswith((writer.path(first, old_a) / "log").read_text())
+    table = {line.split()[0]: line for line in writer.ok("ls").splitlines()}
+    assert table["drained-a"].split()[1::2][:2] == [other(first), "drained.1"]
+    assert "old copy, kept until" in table[old_a]
+    assert writer.problems() == "[]"
+    assert f"to node {first}: not available for new tasks" in writer.refused("move", "drained", first)
+
+
+@pytest.mark.thorough
+def test_a_constraint_and_a_command_move_them_and_a_new_service_finds_them(lab):
+    writer = Writer(lab, "travels")
+    writer.create(MOVE | {"shoal.volumes.keep-old": "0s"}, "node.hostname == w1")
+    (task,) = writer.api.running("travels")
+    docker(lab, "m1", "service", "update", "-d", "--constraint-rm", "node.hostname == w1", "--constraint-add",
+               "node.role == manager", "travels")  # fmt: skip
+    manager = writer.until(lambda: (node := writer.running()).startswith("m") and node, "a move to a manager")
+    assert len(writer.api.tasks("travels")) == 2, "the update must wait for the copy, and restart the task once"
+    target = "m3" if manager != "m3" else "m2"
+    before = writer.lines(manager)
+    assert f"from {manager} to {target}" in writer.ok("move", "travels", target)
+    writer.running(target)
+    writer.until(lambda: not writer.names("w1") and not writer.names(manager), "the old copies to expire")
+    writer.api.remove("travels")
+    assert writer.create(MOVE, "node.role == manager") == target
+    assert writer.lines(target) > before
+    assert task["NodeID"] != writer.api.running("travels")[0]["NodeID"]
+
+
+@pytest.mark.thorough
+def test_what_prevents_a_move_is_named_and_the_task_keeps_running(lab):
+    writer = Writer(lab, "stuck")
+    source = writer.create(MOVE)
+    target, (task,) = other(source), writer.api.running("stuck")
+    docker(lab, target, "run", "--rm", "-v", "stuck-b:/b", "busybox", "touch", "/b/unrelated")
+    assert "has another volume named stuck-b" in writer.refused("move", "stuck")
+    assert os.listdir(writer.path(target, "stuck-b")) == ["unrelated"]
+    docker(lab, target, "volume", "rm", "stuck-b")
+
+    docker(lab, source, "run", "-d", "--name", "mine", "-v", "stuck-a:/a", "busybox", "sleep", "1d")
+    assert f"container mine on node {source} uses the volume" in writer.refused("move", "stuck")
+    docker(lab, source, "rm", "-f", "mine")
+
+    mounts = [{"Type": "volume", "Source": "stuck-a", "Target": "/a"}]
+    pinned = {"Placement": {"Constraints": [f"node.hostname == {source}"]}}
+    writer.api.create(spec("reader", container={"Mounts": mounts}, task=pinned, Labels={"shoal.volumes": "stay"}))
+    writer.api.running("reader")
+    docker(lab, "m1", "node", "update", "--availability", "drain", source)
+    writer.until(lambda: "service reader also uses volume stuck-a" in writer.problems(), "the reason")
+    assert [each["ID"] for each in writer.api.running("stuck")] == [task["ID"]]
+    assert "its volumes are copied first" in docker(lab, "m1", "service", "ps", "--no-trunc", "stuck")
+
+    docker(lab, "m1", "service", "update", "-d", "--label-add", "shoal.volumes=move", "--constraint-rm",
+               f"node.hostname == {source}", "reader")  # fmt: skip
+    writer.running(target)
+    assert writer.api.running("reader")[0]["NodeID"] == writer.api.running("stuck")[0]["NodeID"]
+    writer.until(lambda: not copies(lab, target), "the copies to be removed")
+
+
+@pytest.mark.thorough
+def test_workers_that_do_not_reach_each_other_copy_through_a_manager(lab):
+    writer = Writer(lab, "relayed")
+    source = writer.create(MOVE)
+    content = os.urandom(8 << 20)
+    (writer.path(source) / "large").write_bytes(content)
+    lab.partition(["w1"], ["w2"])
+    writer.ok("move", "relayed")
+    assert (writer.path(writer.running(other(source))) / "large").read_bytes() == content
+
+
+@pytest.mark.thorough
+def test_a_move_goes_on_under_a_new_leader(lab):
+    leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
+    writer = Writer(lab, "orphan", next(each for each in ("m1", "m2") if each != leader))
+    source = writer.create(MOVE)
+    (writer.path(source) / "large").write_bytes(os.urandom(100 << 20))
+    writer.ok("move", "-d", "orphan")
+    lab.power_off(leader)
+    try:
+        writer.running(other(source))
+        assert writer.lines(other(source)) >= writer.lines(source, writer.old_copies(source)[0])
+    finally:
+        lab.start(leader)
+        swarm.wait_ready(lab, 5)
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
+    writer = Writer(lab, "standby")
+    source = writer.create(MOVE | {"shoal.volumes.standby": "5s"})
+    before = writer.lines(source)
+    taken = writer.until(lambda: writer.row()["Standby"]["Time"], "the first standby copy")
+    writer.until(lambda: writer.row()["Standby"]["Time"] > taken, "a refresh")
+    assert "--force" in writer.refused("failover", "standby")
+    lab.partition([source], [host for host in ("m1", "m2", "m3", "w1", "w2") if host != source])
+    writer.until(lambda: "shoald volume failover standby" in writer.problems(), "the hint")
+    assert "writes of the last" in writer.ok("failover", "standby")
+    target = writer.running(other(source))
+    assert writer.lines(target) >= before
+    assert writer.containers(source), "nothing has told the old task to stop"
+    lab.heal()
+    old_a, _ = writer.old_copies(source)
+    assert writer.lines(source, old_a) > before
+    assert not writer.containers(source)
+    writer.until(lambda: f"docker volume rm {old_a}" in writer.problems(), "the report of the old copy")
+    writer.until(lambda: writer.row()["Standby"]["Node"] == source and writer.row()["Standby"]["Time"], "a new standby")
+    docker(lab, source, "volume", "rm", *writer.names(source))
+    writer.until(lambda: writer.problems() == "[]", "the problem to end")
+    docker(lab, "m1", "service", "update", "-d", "--label-rm", "shoal.volumes.standby", "standby")
+    writer.until(lambda: not copies(lab, source), "the standby copy to be removed")
+    assert writer.names(source) == []
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("fault", ["partition", "dead daemon"])
+def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
+    writer = Writer(lab, f"exclusive-{fault[0]}")
+    source = writer.create({"shoal.exclusive": "true"})
+    (old,) = writer.containers(source)
+    if fault == "partition":
+        lab.partition([source], [host for host in ("m1", "m2", "m3", "w1", "w2") if host != source])
+    else:
+        lab.kill(source)
+    (new,) = writer.until(lambda: writer.containers(other(source)), "the successor", 120)
+    if fault == "dead daemon":
+        lab.start(source)
+    ended = Docker(lab.socket(source)).inspect(old["Id"])["State"]
+    assert not ended["Running"]
+    assert "lost contact with the managers" in ended["Error"]
+    assert ended["FinishedAt"] < Docker(lab.socket(other(source))).inspect(new["Id"])["State"]["StartedAt"]
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab, tmp_path):
+    writer, repository = Writer(lab, "saved", "m3"), tmp_path / "repository"
+    labels = backup_labels(lab, "saved", repository, keep="last=2", command="echo dump >/a/dump")
+    source = writer.create(MOVE | labels)
+    for _ in range(3):
+        before = writer.lines(source)
+        assert "made snapshot" in writer.ok("backup", "saved")
+    snapshots = json.loads(writer.ok("backups", "--json", "saved"))
+    assert [(each["Name"], each["Volumes"]) for each in snapshots] == [("saved.1", ["saved-a", "saved-b"])] * 2
+    assert writer.row()["Backup"]["Snapshot"] == snapshots[-1]["ID"]
+    assert copies(lab, source) == []
+
+    restic = ["restic", "--no-cache", "-r", str(repository), "dump", "latest", "/saved-a/dump"]
+    plain = subprocess.run(
+        restic, env=os.environ | {"RESTIC_PASSWORD": "correct horse"}, capture_output=True, check=True
+    )
+    assert plain.stdout == b"dump\n"
+
+    writer.ok("restore", "saved", "--node", "m2")
+    new_a, new_b = writer.names("m2")
+    assert before <= writer.lines("m2", new_b) <= writer.lines("m2", new_a) <= writer.lines("m2", new_b) + 1
+
+    (writer.path(source) / "later").touch()
+    writer.ok("restore", "saved", "--replace")
+    writer.running(source)
+    assert sorted(os.listdir(writer.path(source))) == ["dump", "log"]
+    old = next(name for name in writer.names(source) if ".old-" in name)
+    assert "later" in os.listdir(writer.path(source, old))
+
+    docker(lab, "m1", "service", "update", "-d", "--label-add", "shoal.backup.command=echo no disk; exit 3", "saved")
+    assert "exited with code 3: no disk" in writer.refused("backup", "saved")
+    assert "The backup of saved.1 failed" in writer.problems()
+    docker(lab, "m1", "service", "update", "-d", "--label-rm", "shoal.backup.command", "--label-add",
+               "shoal.backup=@every 2s", "saved")  # fmt: skip
+    writer.until(lambda: "backup of" not in writer.problems(), "a scheduled backup")

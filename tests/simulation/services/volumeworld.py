@@ -1,0 +1,177 @@
+"""A `Scenario` whose nodes have disks, carry out volume orders, and fence exclusive tasks.
+
+A volume is the list of what was written to it. Each commit and each start of a container is checked against the disks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections import Counter
+from dataclasses import dataclass, field
+
+from api.errors import Unavailable
+from api.rpc.server import Peer
+from api.types import lease
+from api.types.objects import TaskState
+from api.types.volumeorders import TransferRequest, VolumeOrders, VolumeReport
+from api.types.volumesets import Phase, TransferKind, VolumeSet
+from api.wire.volumenames import old_copy_name
+from base.clock import NS
+from manager import operations as ops
+from tests.simulation.services.scenarios import Scenario
+from worker.engine.volumes.model import VolumeRecord
+from worker.volumes.jobs import is_old
+
+TICK_S = 0.5
+HEARTBEAT_S = 5
+
+
+@dataclass
+class Volume:
+    generation: int = 0
+    writes: list[int] = field(default_factory=list)
+
+
+@dataclass
+class Disk:
+    volumes: dict[str, Volume] = field(default_factory=dict)
+    standbys: dict[str, tuple[float, dict[str, list[int]]]] = field(default_factory=dict)
+    orders: VolumeOrders = field(default_factory=VolumeOrders)
+    heard_at: float = 0.0
+    full: bool = False
+
+
+def volumes_of(task):
+    return [each.source.replace("{{.Task.Slot}}", str(task.slot)) for each in task.spec.container_spec.mounts]
+
+
+class VolumeWorld(Scenario):
+    def __init__(self, nodes: int = 3) -> None:
+        super().__init__(nodes)
+        self.machines = dict(self.hosts)
+        """Also those that were removed from the swarm."""
+        self.disks = {name: Disk() for name in self.hosts}
+        self.backups: list[tuple[str, str]] = []
+        self._counter = itertools.count()
+        self._started: set[str] = set()
+        self.observe = self._check_commit
+        self._ticking = self._spawn(self._tick())
+
+    def close(self) -> None:
+        self._cancel([self._ticking])
+        super().close()
+
+    def sets(self) -> list[VolumeSet]:
+        return self.store.view().all(VolumeSet)
+
+    def request(self, kind: str, service: str = "web", **more) -> None:
+        self.run(
+            self.execute(ops.TransferVolumes(request=TransferRequest(kind=TransferKind(kind), service=service, **more)))
+        )
+
+    def _check_commit(self, changes) -> None:
+        for change in changes:
+            old, new = change.old, change.new
+            if change.table == "volumesets" and old and new and old.node_id != new.node_id:
+                for name in old.volumes if old.transfer.kind is TransferKind.MOVE else ():
+                    source, target = (self.disks[each.node_id].volumes.get(name, Volume()) for each in (old, new))
+                    assert source.writes == target.writes, f"the move of {name} lost writes"
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            for name, host in self.machines.items():
+                disk = self.disks[name]
+                if reachable := name in self.hosts and host.connected and bool(self._leader):
+                    disk.heard_at, disk.orders = self.loop.time(), self.volumes.orders(name) or disk.orders
+                self._write(name)
+                for report in list(self._work(name)) if reachable else ():
+                    try:
+                        await self.volumes.report(report, Peer(name, "", "", ""))
+                    except Unavailable:
+                        break
+            running = [host.tasks[key] for host in self.machines.values() for key in host.containers]
+            slots = Counter((task.service_name, task.slot) for task in running if lease.is_exclusive(task.labels))
+            assert max(slots.values(), default=0) <= 1, f"an exclusive slot runs twice: {slots}"
+
+    def _write(self, name: str) -> None:
+        host, disk = self.machines[name], self.disks[name]
+        fenced = self.loop.time() - disk.heard_at > HEARTBEAT_S + lease.LEASE_S + lease.STOP_GRACE_S - 2 * TICK_S
+        for task in [host.tasks[key] for key in host.containers]:
+            if fenced and lease.is_exclusive(task.labels):
+                host.end(task.id, TaskState.FAILED, self.clock, "task: non-zero exit (137): fenced")
+                self._woken.set()
+                continue
+            if task.id not in self._started and host.connected and task.labels.get("shoal.volumes") == "move":
+                for each in self.sets():
+                    if any((member.service, member.slot) == (task.service_name, task.slot) for member in each.members):
+                        assert each.node_id == name, f"{task.name} starts on {name}, without the current copy"
+            self._started.add(task.id)
+            for volume in volumes_of(task):
+                disk.volumes.setdefault(volume, Volume()).writes.append(next(self._counter))
+
+    def _in_use(self, name: str, volumes) -> bool:
+        host = self.machines[name]
+        return any(set(volumes_of(host.tasks[key])) & set(volumes) for key in host.containers)
+
+    def _serves(self, source: str, order_id: str, peer: str):
+        orders = self.disks[source].orders.serve if self.machines[source].connected else []
+        return next((each for each in orders if (each.id, each.peer) == (order_id, peer)), None)
+
+    def _work(self, name: str):
+        disk = self.disks[name]
+        for order in disk.orders.transfers:
+            yield from self._transfer(name, order)
+        for order in disk.orders.standbys:
+            serve = order.source and self._serves(order.source.node_id, order.set_id, name)
+            if serve and self.loop.time() >= disk.standbys.get(order.set_id, (-1e9,))[0] + order.interval_ns / NS:
+                source = self.disks[order.source.node_id].volumes
+                copy = {each: list(source[each].writes) for each in serve.volumes if each in source}
+                disk.standbys[order.set_id] = self.loop.time(), copy
+                yield VolumeReport(id=order.set_id, done=True, taken_at=self.clock.now_ns())
+        for order in disk.orders.set_aside:
+            yield from self._set_aside(name, order)
+        for order in disk.orders.backups:
+            self.backups.append((order.name, name))
+            taken = {"snapshot": "abc", "taken_at": self.clock.now_ns()}
+            yield VolumeReport(id=order.id, done=True, **({"error": "full"} if disk.full else taken))
+        for set_id, names in disk.orders.unused.items():
+            if not set(names) & disk.volumes.keys():
+                yield VolumeReport(id=set_id, gone=True)
+
+    def _transfer(self, name: str, order):
+        disk, source = self.disks[name], order.source.node_id
+        present = [disk.volumes[each] for each in order.volumes if each in disk.volumes]
+        if present and present[0].generation == order.generation:
+            yield VolumeReport(id=order.id, done=True)  # a tick after the installation: the report can be lost
+        elif present or disk.full:
+            yield VolumeReport(id=order.id, error="another volume" if present else "the disk is full")
+        elif order.kind is TransferKind.FAILOVER:
+            if order.phase is Phase.FINISHING:
+                copy = disk.standbys.pop(order.set_id)[1]
+                disk.volumes |= {each: Volume(order.generation, writes) for each, writes in copy.items()}
+                yield from [] if copy else [VolumeReport(id=order.id, done=True)]
+        elif (serve := self._serves(source, order.id, name)) and order.phase is Phase.COPYING:
+            yield VolumeReport(id=order.id, ready=True)
+        elif serve and serve.final and order.phase is Phase.FINISHING:
+            assert not self._in_use(source, order.volumes), "the final pass begins while a task runs"
+            theirs = {each: found for each in order.volumes if (found := self.disks[source].volumes.get(each))}
+            disk.volumes |= {each: Volume(order.generation, list(found.writes)) for each, found in theirs.items()}
+            yield from [] if theirs else [VolumeReport(id=order.id, done=True)]
+
+    def _set_aside(self, name: str, order):
+        disk = self.disks[name]
+        if order.standby_of:
+            disk.standbys.pop(order.standby_of, None)
+            yield VolumeReport(id=order.id, done=True)
+        elif order.renamed or not self._in_use(name, order.volumes):
+            names = {each: old_copy_name(each, order.generation) for each in order.volumes}
+            for each, new in names.items():
+                found = disk.volumes.get(each)
+                if found and not order.renamed and is_old(VolumeRecord(name=each, generation=found.generation), order):
+                    disk.volumes[new] = disk.volumes.pop(each)
+                if order.remove:
+                    disk.volumes.pop(new, None)
+            left = set(names.values()) & disk.volumes.keys()
+            yield from [] if left and order.renamed else [VolumeReport(id=order.id, ready=True, done=not left)]

@@ -1,0 +1,1 @@
+"""A node's side of volume moves, standby copies and backups (docs/design/volumes.md)."""

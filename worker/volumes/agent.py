@@ -1,0 +1,150 @@
+"""Follows the leader's volume orders while this node is in a swarm, and serves other nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from api.errors import Conflict, Forbidden, ShoalError
+from api.rpc.swarm_methods import MANAGER, VOLUMES_REPORT
+from api.types.objects import Task
+from api.types.volumeorders import ServeOrder, VolumeOrders, VolumeReport
+from api.types.volumepeers import QUERY, READ, PassRequest, Query
+from api.types.volumesets import Phase
+from base.supervise import TaskOwner, alongside
+from worker.agent.agent import Agent
+from worker.engine.volumes.model import VolumeRecord
+from worker.peers.channel import PeerChannel
+from worker.peers.stream import PeerStream
+from worker.volumes.backups import TEMPORARY
+from worker.volumes.copies import STANDBY
+from worker.volumes.jobs import RETRY_S, Jobs, is_old, message_of
+from worker.volumes.node import NodeVolumes
+from worker.volumes.source import permits, serve_pass
+
+log = logging.getLogger(__name__)
+
+ORDER_WAIT_S = 10.0
+"""A peer may get its order before this node gets the matching one."""
+
+Work = Callable[[], Coroutine[Any, Any, None]]
+
+
+class VolumeAgent:
+    def __init__(
+        self,
+        node_id: str,
+        volumes: NodeVolumes,
+        agent: Agent,
+        peers: PeerChannel,
+        pull: Callable[[Task], Awaitable[object]],
+    ) -> None:
+        self._volumes = volumes
+        self._agent = agent
+        self._peers = peers
+        self._jobs = Jobs(node_id, volumes.local, volumes.copies, volumes.backups, peers, self._report, pull)
+        self._orders = VolumeOrders()
+        self._changed = asyncio.Event()
+        self._owner = TaskOwner("volumes")
+        self._running: dict[Hashable, asyncio.Task[None]] = {}
+        self._finishing: dict[str, asyncio.Event] = {}
+
+    async def run(self) -> None:
+        store = self._volumes.local.store
+        self._peers.serve(READ, self._serve_read)
+        self._peers.serve(QUERY, self._serve_query)
+        self._agent.volume_orders = self._follow
+        store.check_mount = self._check_mount
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._agent.volume_orders = lambda orders: None
+            store.check_mount = lambda record: None
+            await self._owner.close()
+
+    def _follow(self, orders: VolumeOrders) -> None:
+        self._orders = orders
+        self._changed.set()
+        self._changed = asyncio.Event()
+        self._finishing = {each.id: self._finishing.get(each.id) or asyncio.Event() for each in orders.transfers}
+        for order in orders.transfers:
+            if order.phase is Phase.FINISHING:
+                self._finishing[order.id].set()
+        wanted = self._wanted(orders)
+        for key in self._running.keys() - wanted.keys():
+            self._running.pop(key).cancel()
+        for key in wanted.keys() - self._running.keys():
+            self._running[key] = self._owner.spawn(wanted[key](), name="job")
+
+    def _wanted(self, orders: VolumeOrders) -> dict[Hashable, Work]:
+        """A job starts again when its key changes."""
+        jobs, key = self._jobs, msgspec.msgpack.encode
+        wanted: dict[Hashable, Work] = {}
+        for transfer in orders.transfers:
+            wanted[transfer.id, *transfer.volumes] = partial(jobs.transfer, transfer, self._finishing[transfer.id])
+        wanted |= {key(each): partial(jobs.standby, each) for each in orders.standbys if each.source is not None}
+        wanted |= {key(each): partial(jobs.set_aside, each) for each in orders.set_aside}
+        wanted |= {each.id: partial(jobs.back_up, each) for each in orders.backups}
+        wanted |= {("unused", each): partial(jobs.watch_unused, each, names) for each, names in orders.unused.items()}
+        named = {each.id for each in orders.transfers}
+        named |= {f"{STANDBY}{each.set_id}" for each in orders.standbys}
+        named |= {f"{STANDBY}{each.standby_of}" for each in orders.set_aside}
+        for copy_id in self._volumes.copies.ids():
+            if copy_id not in named and not copy_id.startswith(TEMPORARY):
+                wanted["unwanted", copy_id] = partial(self._volumes.give_up, copy_id)
+        return wanted
+
+    async def _report(self, report: VolumeReport) -> None:
+        while True:
+            try:
+                await self._agent.ask(VOLUMES_REPORT, report)
+                return
+            except ShoalError as error:
+                log.debug("failed to report on volumes, retrying error=%s", error)
+                await asyncio.sleep(RETRY_S)
+
+    def _check_mount(self, record: VolumeRecord) -> None:
+        if any(order.final and record.name in order.volumes for order in self._orders.serve):
+            raise Conflict(f"volume {record.name} is being moved to another node")
+        if any(not order.renamed and is_old(record, order) for order in self._orders.set_aside):
+            raise Conflict(f"volume {record.name} is an old copy: the current one is on another node")
+
+    # --- other nodes --------------------------------------------------------------------------------------------
+
+    async def _serve_read(self, stream: PeerStream) -> None:
+        request = await stream.receive(PassRequest)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ORDER_WAIT_S):
+                while self._permission(stream, request) is None:
+                    await self._changed.wait()
+        if (order := self._permission(stream, request)) is None:
+            raise Forbidden(f"the leader has not named node {stream.peer.node_id} for this copy")
+        serving = serve_pass(stream, request, order, self._volumes.local)
+        async with alongside(serving) as served, alongside(self._withdrawn(stream, request)) as withdrawn:
+            await asyncio.wait((served, withdrawn), return_when=asyncio.FIRST_COMPLETED)
+            if not served.done():
+                raise Forbidden("the leader has cancelled this copy")
+            try:
+                await served
+            except OSError as error:
+                raise Conflict(message_of(error)) from None
+
+    def _permission(self, stream: PeerStream, request: PassRequest) -> ServeOrder | None:
+        named = (order for order in self._orders.serve if (order.id, order.peer) == (request.id, stream.peer.node_id))
+        return next((order for order in named if permits(order, request.mode)), None)
+
+    async def _withdrawn(self, stream: PeerStream, request: PassRequest) -> None:
+        while self._permission(stream, request) is not None:
+            await self._changed.wait()
+
+    async def _serve_query(self, stream: PeerStream) -> None:
+        """A demoted manager's certificate still says manager, so the leader's list counts too."""
+        if stream.peer.role != MANAGER or all(each.node_id != stream.peer.node_id for each in self._agent.managers):
+            raise Forbidden("only managers may query a node's volumes")
+        await stream.send(await self._volumes.answer(await stream.receive(Query)))

@@ -1,0 +1,114 @@
+"""Copies that are not volumes yet, in `<data-root>/volumes/.copies/ID/`, from where a rename installs them.
+
+A copy has two sides, `a` and `b`. `complete.json` names the side that is consistent and on disk. A standby is refreshed
+on the other side, so it has a complete copy at every moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import socket
+from collections.abc import Collection
+from pathlib import Path
+
+import msgspec
+
+from api.errors import Conflict, InvalidArgument
+from api.types.base import Record
+from api.types.volumepeers import VolumeInfo
+from api.wire.volumenames import old_copy_name
+from base import faultpoint
+from base.atomicfile import sync_directory, write_durably
+from base.locks import KeyedLocks
+from base.supervise import to_its_end
+from worker.engine.files.tree import remove_tree
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.store import VolumeStore
+from worker.volumes.local import OLD_COPY_LABEL
+
+log = logging.getLogger(__name__)
+
+DIRECTORY = ".copies"
+COMPLETE = "complete.json"
+STANDBY = "standby-"
+_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
+
+
+class Complete(Record, frozen=True, kw_only=True):
+    side: str
+    volumes: list[VolumeInfo]
+    taken_at: int = 0
+    freeze_ns: int = 0
+    generation: int = 0
+    """Of the set when the copy was made."""
+
+
+class Copies:
+    def __init__(self, store: VolumeStore) -> None:
+        self._store = store
+        self._root = store.root / DIRECTORY
+        self.locks = KeyedLocks()
+        """By copy ID. Every user of a copy holds its lock."""
+
+    def ids(self) -> list[str]:
+        return sorted(path.name for path in self._root.glob("*") if _ID.fullmatch(path.name))
+
+    def side(self, copy_id: str, side: str = "a") -> Path:
+        if not _ID.fullmatch(copy_id) or side not in ("a", "b"):
+            raise InvalidArgument(f"invalid copy name {copy_id!r}")
+        self._root.mkdir(mode=0o700, exist_ok=True)
+        return self._root / copy_id / side
+
+    def complete(self, copy_id: str) -> Complete | None:
+        try:
+            return msgspec.json.decode(self._marker(copy_id).read_bytes(), type=Complete)
+        except FileNotFoundError:
+            return None
+        except msgspec.DecodeError as error:
+            raise Conflict(f"{self._marker(copy_id)} is damaged: {error}") from None
+
+    def _marker(self, copy_id: str) -> Path:
+        return self.side(copy_id).with_name(COMPLETE)
+
+    async def mark_complete(self, copy_id: str, complete: Complete) -> None:
+        """The side must be on disk already."""
+        await to_its_end(asyncio.to_thread(write_durably, self._marker(copy_id), msgspec.json.encode(complete)))
+        faultpoint.reach("copy.complete")
+
+    def require_free_names(self, names: Collection[str], generation: int) -> None:
+        for name in names:
+            if (record := self._store.find(name)) is not None and record.generation != generation:
+                raise Conflict(
+                    f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
+                    f"If it is not needed, run there: docker volume rm {name}"
+                )
+
+    async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:
+        """Make volumes of a complete copy. Idempotent. `as_old`: under other names, for a copy that nobody wants."""
+        for volume in complete.volumes:
+            name, labels = volume.name, volume.labels
+            if as_old:
+                name, labels = old_copy_name(name, complete.taken_at, "standby"), {OLD_COPY_LABEL: name}
+                log.warning("a standby copy is no longer refreshed, and is kept as a volume volume=%s", name)
+            record = VolumeRecord(name=name, labels=labels, created_ns=volume.created_ns, generation=generation)
+            await to_its_end(self._store.install(record, self.side(copy_id, complete.side) / volume.name))
+        await self._unmark(copy_id)
+
+    async def _unmark(self, copy_id: str) -> None:
+        marker = self._marker(copy_id)
+        if marker.exists():
+            marker.unlink()
+            await to_its_end(asyncio.to_thread(sync_directory, marker.parent))
+
+    async def remove(self, copy_id: str) -> None:
+        await self._unmark(copy_id)
+        await to_its_end(asyncio.to_thread(remove_tree, self._root / copy_id))
+
+    async def give_up(self, copy_id: str) -> None:
+        """For a copy that no order names. A complete standby copy may be the last one, so it becomes volumes."""
+        complete = self.complete(copy_id) if copy_id.startswith(STANDBY) else None
+        if complete is not None:
+            await self.install(copy_id, complete, complete.taken_at, as_old=True)
+        await self.remove(copy_id)

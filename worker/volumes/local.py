@@ -1,0 +1,178 @@
+"""This node's volumes and their containers, as copies need them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+
+from api.errors import Conflict, NotFound, ShoalError, Unavailable
+from api.types.container import ContainerSummary
+from base import faultpoint
+from base.clock import NS
+from base.supervise import to_its_end
+from worker.engine.containers.engine import Containers
+from worker.engine.runtime import freezer
+from worker.engine.runtime.runtimes import Runtimes
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.pruning import plain
+from worker.engine.volumes.store import VolumeStore
+from worker.volumes import programs
+
+log = logging.getLogger(__name__)
+
+OLD_COPY_LABEL = "shoal.volumes.old-copy-of"
+_GUARD = Path(__file__).with_name("thawguard.py")
+_GUARD_SLACK_S = 2.0
+_OUTPUT_BYTES = 400
+
+
+class LocalVolumes:
+    def __init__(self, store: VolumeStore, containers: Containers, runtime: Runtimes, frozen: Path) -> None:
+        """`frozen`: a directory for the IDs of the containers that are frozen for a copy."""
+        self.store = store
+        self._containers = containers
+        self._runtime = runtime
+        self._frozen = frozen
+        self.rsync_config = frozen.with_name("rsyncd.conf")
+        self._freezing = asyncio.Lock()
+
+    def existing(self, names: Collection[str]) -> list[VolumeRecord]:
+        """Raises Conflict for a volume whose data is not in the data root."""
+        records = [record for name in names if (record := self.store.find(name)) is not None]
+        for record in records:
+            if not plain(record):
+                raise Conflict(f"volume {record.name} has a driver or driver options, so Shoal cannot copy its data")
+        return records
+
+    async def size(self, record: VolumeRecord) -> int:
+        """Allocated bytes; -1 if unknown. By `du`, so that a million files cost the daemon no memory."""
+        if not plain(record):
+            return -1
+        _, data, _ = await programs.output(["du", "-s", "-B1", "--", str(self.store.data(record.name))])
+        return int(data.split()[0]) if data else -1
+
+    async def users(self, names: Collection[str]) -> Sequence[ContainerSummary]:
+        """The running and paused containers that mount one of the volumes."""
+        return await self._containers.list(filters={"volume": list(names)}) if names else []
+
+    async def require_unused(self, names: Collection[str]) -> None:
+        for user in await self.users(names):
+            raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume")
+
+    async def rename(self, name: str, new: str, generation: int, labels: Mapping[str, str]) -> None:
+        """Idempotent. Raises Conflict while a container runs on the volume, or if `new` is another volume."""
+        await self.require_unused([name])
+        if (record := self.store.find(name)) is not None:
+            wanted = VolumeRecord(name=new, labels=dict(labels), created_ns=record.created_ns, generation=generation)
+            await to_its_end(self.store.rename(name, wanted))
+            log.info("volume renamed volume=%s new=%s", name, new)
+
+    async def run_command(self, container_id: str, command: str) -> None:
+        """Raises Conflict with the end of the command's output if it fails."""
+        async with self._freezing:  # nothing starts in a frozen container
+            container = self._containers.get(container_id)
+            process, stream = await self._containers.execs.run(container, ["/bin/sh", "-c", command])
+        tail = b""
+        try:
+            async for _, data in stream:
+                tail = (tail + data)[-_OUTPUT_BYTES:]
+            code = (await process.wait()).code
+        except BaseException:
+            with suppress(OSError):
+                if process.pid:
+                    os.kill(process.pid, signal.SIGKILL)
+            raise
+        finally:
+            await stream.close()
+        if code:
+            output = " ".join(tail.decode(errors="replace").split())
+            raise Conflict(f"the backup command exited with code {code}" + (f": {output}" if output else ""))
+
+    @asynccontextmanager
+    async def stopped(self, names: Collection[str]) -> AsyncIterator[None]:
+        """Raises Conflict unless no container uses the volumes during the block."""
+        mounts = self.store.mount_count(names)
+        await self.require_unused(names)
+        yield
+        await self.require_unused(names)
+        if self.store.mount_count(names) != mounts:
+            raise Conflict("a container mounted the volume during the copy")
+
+    @asynccontextmanager
+    async def frozen(self, names: Collection[str], limit_ns: int) -> AsyncIterator[list[int]]:
+        """Pause all containers with the volumes for the block. Afterwards the yielded list has the duration in ns.
+
+        Raises Unavailable after `limit_ns`, and Conflict if a container ran during the block after all.
+        """
+        loop, duration = asyncio.get_running_loop(), list[int]()
+        async with self._freezing, AsyncExitStack() as thaw:
+            mounts = self.store.mount_count(names)
+            users = [user.id for user in await self.users(names) if user.state == "running"]
+            began = loop.time()
+            thaw.callback(lambda: duration.append(int((loop.time() - began) * NS) if users else 0))
+            if users:
+                await thaw.enter_async_context(self._guarded(users, limit_ns / NS + _GUARD_SLACK_S))
+            try:
+                async with asyncio.timeout(limit_ns / NS if users else None):
+                    for container_id in users:
+                        thaw.push_async_callback(lambda each: to_its_end(self._thaw(each)), container_id)
+                        await to_its_end(self._freeze(container_id))
+                    faultpoint.reach("copy.frozen")
+                    yield duration
+                    if users and loop.time() - began > limit_ns / NS:
+                        raise TimeoutError  # the daemon itself was stopped, and the guard may have thawed them
+            except TimeoutError:
+                raise Unavailable(
+                    f"copying the last changes took longer than the freeze limit of {limit_ns / NS:g} s "
+                    "(label shoal.volumes.max-freeze)"
+                ) from None
+            running = any(user.state != "paused" for user in await self.users(names))
+            if running or self.store.mount_count(names) != mounts:
+                raise Conflict("a container was started or unpaused during the copy")
+
+    @asynccontextmanager
+    async def _guarded(self, container_ids: Sequence[str], seconds: float) -> AsyncIterator[None]:
+        pids = (self._containers.get(each).record.pid for each in container_ids)
+        files = [word for pid in pids for word in freezer.thaw_file(self._runtime.cgroup(pid))]
+        # Not asyncio's subprocess, which is killed when the event loop ends.
+        guard = subprocess.Popen(  # noqa: ASYNC220
+            [sys.executable, "-I", "-S", str(_GUARD), str(seconds), *files],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        try:
+            yield
+        finally:
+            await to_its_end(asyncio.to_thread(guard.communicate, b"x"))
+
+    async def _freeze(self, container_id: str) -> None:
+        self._frozen.mkdir(exist_ok=True)
+        (self._frozen / container_id).touch()
+        await self._containers.pause(container_id)
+
+    async def _thaw(self, container_id: str) -> None:
+        with suppress(NotFound, Conflict):  # it has ended, or was unpaused
+            await self._containers.unpause(container_id)
+        (self._frozen / container_id).unlink(missing_ok=True)
+
+    async def thaw_leftovers(self) -> None:
+        """The guard has thawed the containers of a daemon that died, but their records still say paused."""
+        for path in list(self._frozen.glob("*")):
+            try:
+                await self._thaw(path.name)
+            except ShoalError as error:
+                log.error("failed to unpause container=%s error=%s", path.name[:12], error)
+
+
+def container_name(container: ContainerSummary) -> str:
+    return container.names[0].lstrip("/") if container.names else container.id[:12]

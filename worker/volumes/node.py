@@ -1,0 +1,75 @@
+"""Everything about this node's volumes that also works outside a swarm."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+from api.errors import Internal, ShoalError, Upstream
+from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
+from worker.volumes.backups import TEMPORARY, Backups
+from worker.volumes.copies import Copies
+from worker.volumes.local import LocalVolumes
+
+log = logging.getLogger(__name__)
+
+SIZES_S = 5.0
+"""Volumes that are not measured by then are listed without a size."""
+
+
+class NodeVolumes:
+    def __init__(self, local: LocalVolumes, cache: Path) -> None:
+        """`cache`: a directory for restic."""
+        self.local = local
+        self.copies = Copies(local.store)
+        self.backups = Backups(local, self.copies, cache)
+
+    async def clean_up(self, *, in_swarm: bool) -> None:
+        """Remove what a crash has left, and outside a swarm give up all copies."""
+        for copy_id in self.copies.ids():
+            if copy_id.startswith(TEMPORARY) or not in_swarm:
+                await self.give_up(copy_id)
+
+    async def give_up(self, copy_id: str) -> None:
+        try:
+            async with self.copies.locks.of(copy_id):
+                await self.copies.give_up(copy_id)
+        except (ShoalError, OSError) as error:
+            log.warning("failed to remove an unused copy of a volume copy=%s error=%s", copy_id, error)
+
+    async def answer(self, query: Query) -> QueryResult:
+        try:
+            if query.backup is not None:
+                report = await self.backups.back_up(query.backup)
+                if report.error:
+                    raise Upstream(report.error)
+                made = Snapshot(
+                    id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
+                )
+                return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns)
+            if query.repository is None:
+                return QueryResult(volumes=await self._volumes(sizes=query.sizes))
+            if query.restore is not None:
+                return QueryResult(set_aside=await self.backups.restore(query.repository, query.restore))
+            return QueryResult(snapshots=await self.backups.snapshots(query.repository))
+        except OSError as error:
+            raise Internal(f"failed to access the volumes: {error}") from error
+
+    async def _volumes(self, *, sizes: bool) -> list[VolumeInfo]:
+        records, measured = self.local.store.all(), {}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SIZES_S):
+                for record in sorted(records, key=lambda each: each.anonymous) if sizes else ():
+                    measured[record.name] = await self.local.size(record)
+        return [
+            VolumeInfo(
+                name=record.name,
+                labels=record.all_labels,
+                size=measured.get(record.name, -1),
+                driver=record.driver,
+                containers=len(record.holders),
+            )
+            for record in records
+        ]

@@ -1,0 +1,13 @@
+"""Stands in for rsync's remote shell: hands rsync's end of the connection to the daemon, and waits until the daemon has
+finished with it. A program of its own, with the standard library only."""
+
+import os
+import socket
+import sys
+
+if __name__ == "__main__":
+    with socket.socket(fileno=int(sys.argv[1])) as control:
+        socket.send_fds(control, [b"x"], [0, 1])
+        os.close(0)
+        os.close(1)
+        control.recv(1)
