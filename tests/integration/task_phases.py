@@ -24,6 +24,7 @@ from daemon.engine import Engine
 from daemon.swarm.executor import task_engine
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
+from worker.distribution.taskimages import TaskImageSource
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 
@@ -88,7 +89,8 @@ async def main(phase: str, directory: Path) -> None:
     await engine.start_up()
     storage = AgentStorage(directory)
     await storage.open()
-    tasks = TaskManager(storage, task_engine(engine, unvisited, options=False), clock)
+    images = TaskImageSource(engine.store, engine.registries, pull_from_peers=False)
+    tasks = TaskManager(storage, task_engine(engine, images, unvisited, options=False), clock)
     await tasks.start_up()
     ended = {TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED}
     if phase == "run":
