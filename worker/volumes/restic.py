@@ -31,6 +31,7 @@ OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
 _LOCKED = "repository is already locked"
 _MISSING = "Is there a repository at the following location?"
+_NO_SESSION = "unable to start the sftp session"
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
 
 
@@ -68,7 +69,10 @@ class Restic:
         except TimeoutError:
             raise Upstream(f"backup repository {self._location} did not respond in {OPEN_S:g} s") from None
         if code:
-            raise Upstream(f"failed to open backup repository {self._location}: {programs.first_lines(errors)}")
+            # restic often exits before it has passed on ssh's own reason.
+            hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
+            reason = programs.first_lines("\n".join(line for line in errors.splitlines() if "@@@" not in line))
+            raise Upstream(f"failed to open backup repository {self._location}: {reason}{hint}")
 
     async def back_up(self, directory: Path, volumes: Sequence[str], name: str, owner: str, taken_at: int) -> str:
         """Each volume becomes a top-level directory of the snapshot. Returns its ID."""

@@ -49,7 +49,7 @@ def test_sftp(tmp_path):
         another = f"[localhost]:{PORT} {(tmp_path / 'user.pub').read_text()}"
         credentials.write_text(f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={another}{key}")
         refused = volume(api, "backups", "--repository", repository, "--credentials", credentials)
-        assert "host key" in refused.stderr.lower() or "host identification" in refused.stderr.lower()
+        assert "Check the host, the key and SSH_KNOWN_HOSTS" in refused.stderr
 
 
 @pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches MinIO from conda-forge")
