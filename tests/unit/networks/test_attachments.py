@@ -13,6 +13,7 @@ from api.types.dataplane import OverlayChange, OverlayService, OverlayTask
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
+from base.supervise import alongside
 from tests.support.overlay_state import HERE, overlay, service, task
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
@@ -50,8 +51,8 @@ class Swarm:
             return AttachResponse(network_id="own", network_name=self.made.name, address="", made=self.made)
         address = request.address or f"10.1.0.{10 + len(self.asked)}"
         attach = OverlayTask(
-            id="g", name=request.name, address=address, node=HERE, serving=True, container_id=request.container_id,
-            address6=self.six,
+            id=f"guest-{request.container_id}", name=request.name, address=address, node=HERE, serving=True,
+            container_id=request.container_id, address6=self.six,
         )  # fmt: skip
         guest_id = f"guest-{request.container_id}"
         self.places[guest_id] = OverlayService(
@@ -116,6 +117,24 @@ async def test_an_ipv6_address_is_the_one_that_goes_with_the_other_or_refused() 
         with pytest.raises(errors.InvalidArgument, match=words):
             await swarm.attachments.attach(request(f"other{given}", net=wish))
         swarm.attachments.done(f"other{given}")
+    await swarm.attachments.close()
+
+
+async def test_a_reconnect_does_not_count_on_the_attachment_that_was_just_released() -> None:
+    swarm = Swarm()
+    same_address = request(net=EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.7")))
+    await swarm.attachments.attach(same_address)
+    (old,) = swarm.places.values()
+    deliver, swarm.tell = swarm.tell, lambda: None  # the assignments are slow
+    swarm.attachments.done("c")
+    await swarm.returned.wait()
+    async with alongside(swarm.attachments.attach(same_address)) as attaching:
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert not attaching.done(), "the removal of the old attachment, and of its network, is still on its way"
+        swarm.places = {"new": replace(old, id="new")}
+        deliver()
+        await attaching
     await swarm.attachments.close()
 
 

@@ -188,13 +188,20 @@ class Attachments:
             return attachment
         try:
             async with asyncio.timeout(UPDATE_S):
-                while self._state.assigned(attachment.network_id, request.name, attachment.address) is None:
+                while not self._has_arrived(request, attachment):
                     await self._notified.wait()
         except TimeoutError:
             raise Unavailable(f"network {attachment.network_name} did not come to this node in time") from None
         if ipam is not None and ipam.ipv6_address:
             self._check6(attachment, request.name, ipam.ipv6_address)
         return attachment
+
+    def _has_arrived(self, request: AttachRequest, attachment: AttachResponse) -> bool:
+        """A released attachment with the same address does not count: its removal may take the network along."""
+        if self._state.assigned(attachment.network_id, request.name, attachment.address) is None:
+            return False
+        own = (self._state.services[key] for key in self._attachments_of(request.container_id))
+        return not any(each.network_id == attachment.network_id and each.id in self._returned for each in own)
 
     def _check6(self, attachment: AttachResponse, name: str, requested: str) -> None:
         """Raises InvalidArgument, with the reason, if the assigned IPv6 address is not the requested address."""
