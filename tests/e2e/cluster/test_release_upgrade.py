@@ -66,7 +66,7 @@ class MixedSwarm:
     def _replace(self, host: str, program: list[str], release: str) -> None:
         self.lab.stop(host)
         self.lab.start(host, program=program)
-        found = cli(self.lab, host).http("GET", "/version").value
+        found = cli(self.lab, host).http("GET", "/v1.24/version").value  # later versions name a Docker release
         assert found["Version"] == release
         version = f"{release}+{found['GitCommit']}".removesuffix("+")
         via = host if host in MANAGERS else "m2"
