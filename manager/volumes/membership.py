@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec.structs import replace
 
 from api.types.objects import Node, Service, Task, TaskState
-from api.types.volumesets import Member, VolumeSet
+from api.types.volumesets import Member, Phase, VolumeSet
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import find_set
 from manager.store.view import View
@@ -59,6 +59,8 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
 
 
 def _joined(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:
+    if volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING:
+        volumes = ()  # too late to copy them, so the source must not set them aside either
     return replace(
         volume_set,
         members=list(dict.fromkeys([*volume_set.members, *members])),

@@ -73,6 +73,8 @@ class LocalVolumes:
         if (record := self.store.find(name)) is not None:
             wanted = VolumeRecord(name=new, labels=dict(labels), created_ns=record.created_ns, generation=generation)
             await to_its_end(self.store.rename(name, wanted))
+            for container in await self._containers.list(all=True, filters={"volume": [new]}):
+                await self.store.hold(new, container.id)  # stopped containers of the volume that had this name
             log.info("volume renamed volume=%s new=%s", name, new)
 
     async def run_command(self, container_id: str, command: str) -> None:

@@ -196,6 +196,29 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
         await unharmed(tab)
 
 
+@pytest.mark.thorough
+async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api, browser: Browser) -> None:
+    if not page_api.ok("GET", "/info")["Swarm"]["ControlAvailable"]:
+        page_api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+    mounts = [{"Type": "volume", "Source": "ledger", "Target": "/data"}]
+    container = {"Image": "busybox", "Args": ["sleep", "1000"], "StopGracePeriod": 1, "Mounts": mounts}
+    labels = {"shoal.backup": "@every 1s", "shoal.backup.repository": "/<b>absent", "shoal.backup.secret": "restic"}
+    page_api.ok("POST", "/secrets/create", {"Name": "restic", "Data": b64encode(b"RESTIC_PASSWORD=x").decode()})
+    page_api.ok(
+        "POST", "/services/create", {"Name": "db", "TaskTemplate": {"ContainerSpec": container}, "Labels": labels}
+    )
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.until_text("The backup of db.1 failed", timeout_s=30)
+        assert any("The backup of db.1 failed" in line for line in doctor(page_api)[1]["volumes"])
+        await tab.click("a", "Volumes")
+        await tab.until_text("backup failed: backup directory /<b>absent does not exist", timeout_s=30)
+        await tab.until_text("ledger")
+        page_api.ok("DELETE", "/services/db")
+        page_api.ok("DELETE", "/secrets/restic")
+        await unharmed(tab)
+
+
 async def test_page_doctor_and_api_tell_the_same_problem(page_api: Api, browser: Browser) -> None:
     container = {"Image": "busybox", "Args": ["sh", "-c", "exit 3"]}
     template = {"ContainerSpec": container, "RestartPolicy": {"Delay": 100_000_000}}

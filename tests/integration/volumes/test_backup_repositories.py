@@ -39,6 +39,23 @@ def check_round_trip(api, repository, credentials):
     assert [each["Name"] for each in json.loads(volume(api, "ls", "--json").stdout)["Volumes"]] == ["again", "data"]
 
 
+def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):
+    (repository := tmp_path / "repository").mkdir()
+    (credentials := tmp_path / "backup.env").write_text("RESTIC_PASSWORD=secret")
+    with running() as api:
+        check_round_trip(api, repository, credentials)
+        body = {"Image": "busybox", "Cmd": ["sleep", "1d"], "HostConfig": {"Binds": ["data:/data"]}}
+        container = api.ok("POST", "/containers/create", body)["Id"]
+        api.ok("POST", f"/containers/{container}/start")
+        restore = ("restore", "shop", "--replace", "--repository", repository, "--credentials", credentials)
+        assert "uses the volume" in volume(api, *restore).stderr
+        api.ok("POST", f"/containers/{container}/kill")
+        api.ok("POST", f"/containers/{container}/wait")
+        assert "The replaced data is kept as data.old-" in volume(api, *restore).stdout
+        assert "data" not in api.ok("POST", "/volumes/prune")["VolumesDeleted"]
+        api.ok("POST", f"/containers/{container}/start")
+
+
 @pytest.mark.skipif(not SSHD.exists(), reason="openssh-server is not in .tools: run script/bootstrap --test")
 def test_sftp(tmp_path):
     repository, credentials = f"sftp://root@localhost:{PORT}/{tmp_path}/repository", tmp_path / "backup.env"

@@ -31,7 +31,7 @@ CAP_NET_BIND_SERVICE = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
 
 
 class NoContainers:
-    async def list(self, filters):
+    async def list(self, filters, all=False):
         return []
 
 

@@ -17,7 +17,7 @@ from manager.controlapi.secrets import DependencyMutations
 from manager.overview.problems import of_service
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, NFS, with_constraint, with_image, with_label, with_replicas
-from tests.simulation.services.volumeworld import HEARTBEAT_S, VolumeWorld
+from tests.simulation.services.volumeworld import HEARTBEAT_S, Volume, VolumeWorld
 
 MOVE = {"shoal.volumes": "move"}
 STANDBY = MOVE | {"shoal.volumes.standby": "10s"}
@@ -77,6 +77,20 @@ def test_a_failed_move_tries_another_node_and_then_waits_with_the_reasons(swarm)
     swarm.wait(1000)
     assert len(serving(swarm)) == 1
     assert swarm.nodes() != [task.node_id]
+
+
+def test_a_volume_that_the_spec_gains_after_the_last_pass_is_not_set_aside(swarm):
+    swarm.create(spec_of(MOVE, mount=LOCAL))
+    (source,) = swarm.nodes()
+    swarm.disks[source].volumes["other"] = Volume(writes=[1])
+    swarm.request("move")
+    while not any("data" in disk.volumes for name, disk in swarm.disks.items() if name != source):
+        swarm.wait(0.1)
+    both = spec_of(MOVE, mount=LOCAL)
+    both.task_template.container_spec.mounts.append(replace(LOCAL, source="other", target="/other"))
+    swarm.deploy(both)
+    assert swarm.nodes() != [source]
+    assert swarm.disks[source].volumes["other"].writes == [1]
 
 
 def test_an_old_copy_expires_only_while_the_current_one_is_there(swarm):
