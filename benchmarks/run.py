@@ -31,6 +31,10 @@ def main() -> int:
     outage.add_argument("--turns", type=int, default=3, help="of each event and engine (default 3)")
     outage.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
     outage.add_argument("--only", default="", help="a part of an event's name")
+    https = commands.add_parser("https", help="the HTTP proxy beside Traefik and Caddy: requests, memory, new routes")
+    https.add_argument("--turns", type=int, default=3, help="of each proxy (default 3)")
+    https.add_argument("--seconds", type=int, default=5, help="of each load (default 5)")
+    https.add_argument("--routes", type=int, default=500, help="in the second half (default 500)")
     engine = commands.add_parser("engine", help="exec, containers, logs, copies, memory, restart of one host")
     engine.add_argument("--quick", action="store_true", help="a fifth of the work")
     api = commands.add_parser("api", help="single requests of one host, and what a container costs without an engine")
@@ -84,6 +88,7 @@ def main() -> int:
     from benchmarks import distribution as distribution_benchmark
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
+    from benchmarks import https as https_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
@@ -131,6 +136,8 @@ def main() -> int:
             network_benchmark.run(turns=arguments.turns, reach=arguments.reach)
         elif arguments.what == "outage":
             outage_benchmark.run(turns=arguments.turns, engines=arguments.engines, only=arguments.only)
+        elif arguments.what == "https":
+            https_benchmark.run(turns=arguments.turns, seconds=arguments.seconds, routes=arguments.routes)
         elif arguments.what == "failover":
             failover_benchmark.run(runs=arguments.runs, engines=arguments.engines)
         else:
