@@ -6,6 +6,8 @@ import contextlib
 import ctypes
 import itertools
 import os
+import socket
+import ssl
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -19,6 +21,7 @@ CONNECT_TIMEOUT_S = 2.0
 RESPONSE_TIMEOUT_S = 10.0
 THREADS = 100
 """More than can be waiting at once, so that slow requests do not delay later ones."""
+HOST = "site.test"
 CLONE_NEWNET = 0x40000000
 
 
@@ -28,6 +31,8 @@ class Client:
     def __init__(self, namespace: Path, address: str) -> None:
         self.address = address
         """The node whose published port gets the next request."""
+        self.tls: ssl.SSLContext | None = None
+        """With it, requests go to port 443."""
         self._namespace = namespace
         self._requests: list[Future[Request]] = []
         self._stopping = threading.Event()
@@ -56,15 +61,17 @@ class Client:
     def _schedule(self) -> None:
         rows = itertools.count(1)
         while not self._stopping.wait(INTERVAL_S):
-            self._requests.append(self._pool.submit(_write, self.address, next(rows)))
+            self._requests.append(self._pool.submit(_write, self.address, next(rows), self.tls))
 
 
-def _write(address: str, row: int) -> Request:
+def _write(address: str, row: int, tls: ssl.SSLContext | None) -> Request:
     sent = time.monotonic()
     try:
-        with contextlib.closing(HTTPConnection(address, 80, timeout=CONNECT_TIMEOUT_S)) as connection:
-            connection.connect()
+        with contextlib.closing(HTTPConnection(HOST)) as connection:
+            connection.sock = socket.create_connection((address, 443 if tls else 80), CONNECT_TIMEOUT_S)
             connection.sock.settimeout(RESPONSE_TIMEOUT_S)
+            if tls:
+                connection.sock = tls.wrap_socket(connection.sock, server_hostname=HOST)
             connection.request("POST", f"/rows/{row}")
             response = connection.getresponse()
             body = response.read().decode(errors="replace")

@@ -6,7 +6,9 @@ import contextlib
 import json
 import math
 import secrets
+import ssl
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from datetime import datetime
@@ -22,8 +24,9 @@ from lab.paths import ROOT, LabError
 from lab.unixhttp import ask
 from lab.wait import until
 from tests.e2e.client import Today
-from tests.site.client import Client
+from tests.site.client import HOST, Client
 from tests.site.results import Run, since_last_failure
+from tests.support.https import Pebble, shoald
 
 T = TypeVar("T")
 
@@ -32,6 +35,8 @@ MANAGERS = ("m1", "m2", "m3")
 WORKERS = ("w1", "w2")
 NODES = MANAGERS + WORKERS
 APP, DATABASE, PROXY = "site_app", "site_db", "site_proxy"
+BUILTIN = "builtin"
+"""In the place of a proxy's name: Shoal's own HTTP proxy."""
 DEADLINE_S = 180.0
 """For each wait. It ends a test that is stuck; the limits of a fault are in faults.py."""
 STABLE_REQUESTS = 10
@@ -39,7 +44,7 @@ STABLE_REQUESTS = 10
 
 
 def image_names(proxy: str) -> tuple[str, ...]:
-    return ("app", "postgres", proxy)
+    return ("app", "postgres") if proxy == BUILTIN else ("app", "postgres", proxy)
 
 
 class StackCLI(Today):
@@ -56,6 +61,8 @@ class Site:
         """The version of the app that must serve the requests."""
         self.database_node = ""
         self.client = Client(Path(f"/proc/{lab.host('registry').init.pid}/ns/net"), lab.host(WORKERS[0]).address)
+        self.roots = ""
+        """Of the site's certificate, with Shoal's own proxy."""
         self._manager = MANAGERS[0]
         self._database_runs: dict[str, Run] = {}
 
@@ -68,6 +75,12 @@ class Site:
         self.docker("stack", "deploy", "--detach", *files, "site")
         (self.database_node,) = self.wait(lambda: self.task_nodes(DATABASE) or None, "the database to run")
         self.wait_recovered()
+
+    def use_acme(self, pebble: Pebble) -> None:
+        pebble.resolve(HOST, MANAGERS[1])
+        self.roots = pebble.start()
+        self.client.tls = ssl.create_default_context(cadata=self.roots)
+        shoald(self.lab, "http", "set", *pebble.settings, "--accept-terms")
 
     # ---- commands ----
 
@@ -203,7 +216,8 @@ class Site:
 
     def _wait_converged(self, replicas: int) -> None:
         def converged() -> bool:
-            for service, count in {DATABASE: 1, APP: replicas, PROXY: len(MANAGERS)}.items():
+            proxies = {} if self.roots else {PROXY: len(MANAGERS)}
+            for service, count in ({DATABASE: 1, APP: replicas} | proxies).items():
                 expected = {_container_id(task) for task in self.tasks(service)}
                 if len(expected) != count:
                     raise LabError(f"{service} has {len(expected)} of {count} tasks")
@@ -222,8 +236,13 @@ def deployed(lab: Lab, proxy: str) -> Iterator[Site]:
     site = Site(lab)
     site.client.start()
     try:
-        site.deploy(proxy)
-        yield site
+        with contextlib.ExitStack() as stack:
+            if proxy == BUILTIN:
+                pebble = Pebble(lab, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+                stack.callback(pebble.stop)
+                site.use_acme(pebble)
+            site.deploy(proxy)
+            yield site
     except Exception:
         print(site.diagnostics())
         raise

@@ -9,8 +9,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from tests.site.client import HOST
 from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, Site
 from tests.site.results import Limit
+from tests.support.https import shoald, wait_served
 
 DAEMON_DOWN_S = 30
 
@@ -108,6 +110,21 @@ def restart_database(site: Site) -> None:
     site.wait(lambda: any(task["ID"] != old["ID"] for task in site.tasks(DATABASE)), "a new database task")
 
 
+def renew_certificate(site: Site) -> None:
+    old = wait_served(site.lab, site.leader(), HOST, site.roots).certificate
+    shoald(site.lab, "http", "renew", HOST, node=site.leader())
+    for node in NODES:
+        wait_served(site.lab, node, HOST, site.roots, unlike=old)
+
+
+def restart_daemon_of_proxy(site: Site) -> None:
+    """On the node that gets the client's requests."""
+    node = next(node for node in NODES if site.lab.host(node).address == site.client.address)
+    site.lab.stop(node, timeout_s=DEADLINE_S)
+    site.wait_serving()
+    site.lab.start(node, timeout_s=DEADLINE_S)
+
+
 def _drain(site: Site, node: str) -> None:
     site.avoid(node)
     site.docker("node", "update", "--availability", "drain", node)
@@ -175,3 +192,14 @@ FAULTS = (
     Fault("shoald killed for 30 s on the database's node", kill_daemon_of_database_node, NO_FAILURE),
     Fault("restart of the database", restart_database, DATABASE_DOWN),  # keep it last: it checks the volume
 )
+
+IN_FLIGHT = Limit(failed=1)
+"""Requests are 0.2 s apart, and go to five tasks in turn."""
+HTTPS_FAULTS = (
+    Fault("rolling update", rolling_update, NO_FAILURE),
+    Fault("drain of a worker", drain_worker, NO_FAILURE),
+    Fault("renewal of the certificate", renew_certificate, NO_FAILURE),
+    Fault("restart of shoald on the proxy's node", restart_daemon_of_proxy, NO_FAILURE),
+    Fault("power loss of a worker", power_off_worker, IN_FLIGHT),
+)
+"""With Shoal's own HTTP proxy."""

@@ -11,8 +11,8 @@ import pytest
 
 from lab.lab import running
 from tests.site import images, packages, results
-from tests.site.deployment import DEADLINE_S, MANAGERS, NODES, WORKERS, Site, deployed, image_names
-from tests.site.faults import FAULTS, Fault
+from tests.site.deployment import BUILTIN, DEADLINE_S, MANAGERS, NODES, WORKERS, Site, deployed, image_names
+from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
 LAB = f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-site"
@@ -28,6 +28,11 @@ def test_short_form(capsys: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches Traefik from conda-forge")
 def test_full_form(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("traefik", FAULTS, capsys)
+
+
+@pytest.mark.thorough
+def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
+    run_site(BUILTIN, HTTPS_FAULTS, capsys)
 
 
 def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str]) -> None:

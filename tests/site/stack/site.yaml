@@ -1,4 +1,4 @@
-# The app and its database. nginx.yaml or traefik.yaml adds the proxy.
+# The app and its database. nginx.yaml, traefik.yaml or builtin.yaml adds the proxy.
 services:
   app:
     image: ${REGISTRY}/site/app
