@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import signal
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -14,11 +16,13 @@ from lab import hosts, swarm
 from lab.lab import Lab, running
 from lab.wait import until
 from manager.httpproxy import x509
+from tests.browser import Browser, shown
 from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
-from tests.support.https import get, labels, no_failed_request, shoald, wait_served
+from tests.releases import RELEASES, unpack
+from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
 
 pytestmark = pytest.mark.timeout(300)
@@ -129,9 +133,36 @@ def test_no_request_fails_during_restarts_drains_and_renewals(lab: Lab) -> None:
         cli(lab).ok("node", "update", "--availability=active", "w1")
         update(lab, "shop", "--force")
     assert lab.log("w1").read_text().count("restarting the HTTP proxy") == 0
-    lab.power_off("w1")
+
+
+@pytest.mark.thorough
+def test_a_get_that_was_sent_to_a_dead_host_goes_to_another_task(lab: Lab) -> None:
+    app(lab, "shop", *labels("shop.test", tls="internal"), replicas=2)
+    roots = shoald(lab, "http", "ca")
+    wait_served(lab, "m1", "shop.test", roots)
+    with contextlib.closing(outside(lab, lambda: connect(lab.host("m1").address, 443, "shop.test", roots, 30))) as kept:
+        until(lambda: len({send(kept).body for _ in range(4)}) == 2, timeout_s=30, what="connections to both tasks")
+        lab.power_off("w1")
+        statuses = [send(kept).status for _ in range(4)]
     lab.start("w1")
+    assert statuses == [200] * 4
     wait_served(lab, "w1", "shop.test", roots)
+
+
+@pytest.mark.thorough
+async def test_the_web_ui_shows_routes_and_certificates(lab: Lab) -> None:
+    httpd(lab, "shop", *labels("shop.test"))
+    async with Browser() as browser:
+        with shown(lab.socket("m1")) as link:
+            tab = await browser.open(link)
+            await tab.until_text("shop has no certificate for shop.test")
+            await tab.click("table a", "shop")
+            await tab.until_text("https://shop.test → port 80")
+            cli(lab).ok("service", "update", "--label-add=shoal.http.tls=internal", "shop")
+            wait_served(lab, "w1", "shop.test", shoald(lab, "http", "ca"))
+            section = "document.querySelector('section[aria-label=HTTP]').innerText"
+            await tab.until(f"/[1-9]\\d*, of which[^]*shop.test\\s+valid/.test({section})", 30)
+            assert not tab.complaints
 
 
 @pytest.mark.thorough
@@ -179,3 +210,19 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     assert get(lab, "m1", "shop.test") is None
     shoald(lab, "http", "set", "--http-port=80", "--constraint=")
     wait_served(lab, "w1", "shop.test")
+
+
+@pytest.mark.thorough
+def test_a_node_of_the_last_release(lab: Lab, tmp_path: Path) -> None:
+    """Keep it last: it leaves the old release on w1."""
+    lab.stop("w1")
+    lab.start("w1", program=unpack(RELEASES[0], tmp_path))
+    version = ("node", "inspect", "--format={{.Description.Engine.EngineVersion}}", "w1")
+    until(lambda: cli(lab).ok(*version).startswith(RELEASES[0].version), timeout_s=60, what="the old release")
+    httpd(lab, "shop", "--replicas=2", *labels("shop.test", tls="internal"))
+    httpd(lab, "plain", "--constraint=node.hostname==w1", "--publish=8080:80")
+    assert wait_running(lab, "shop", 2) == {"m1": 2}
+    wait_served(lab, "m1", "shop.test", shoald(lab, "http", "ca"))
+    until(lambda: bool(fetch(lab, "m1", "http://m1:8080/")), timeout_s=60, what="the routing mesh")
+    assert "w1: its release has no HTTP proxy" in shoald(lab, "http")
+    assert "upgrade it first" in cli(lab).bad("node", "promote", "w1").err
