@@ -142,7 +142,9 @@ async def running(directory: Path) -> AsyncIterator[Node]:
 Run = Callable[[Callable[[Node], Awaitable[None]]], None]
 
 
-@pytest.fixture(params=[HTTP_TOOLS, NEWER_HTTP_TOOLS], ids=["debian12", "debian13"])
+@pytest.fixture(
+    params=[HTTP_TOOLS, pytest.param(NEWER_HTTP_TOOLS, marks=pytest.mark.thorough)], ids=["debian12", "debian13"]
+)
 def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     assert (request.param / "haproxy").exists(), "run script/bootstrap --test"
     monkeypatch.setenv("PATH", f"{request.param}:{os.environ['PATH']}")
