@@ -60,6 +60,8 @@ async def read_logs(
             changed = held.enter_context(follow.directories.watch(path.parent))
         if wanted.tail >= 0:
             await run(reader.to_last, wanted)
+        elif wanted.since_ns:
+            await run(reader.to_time, wanted.since_ns)
         while True:
             # Asked before reading, so all lines written before the end are read.
             over = follow is None or follow.over()

@@ -93,6 +93,21 @@ class LogReader:
                 return
             # A rotation moved a file between looking and opening: look again.
 
+    def to_time(self, since_ns: int) -> None:
+        """Skip most entries before this time, by bisection. As `to_last`, this takes the entries to be in the order of
+        their times."""
+        files = self._present(held=None)
+        while files and self._end is not None and files[0][1] != self._end[0]:
+            del files[0]  # newer than the last wanted file
+        for path, inode in files:
+            if not self._open(path, inode):
+                break  # a rotation has moved it
+            first = _entry_after(self._fd, 0)
+            if first is not None and first[1] < since_ns:
+                os.lseek(self._fd, _before(self._fd, since_ns), os.SEEK_SET)
+                return
+        self.close()  # `read` begins with the oldest file
+
     def _split(self, data: bytes) -> list[LogLine]:
         whole, newline, rest = data.rpartition(b"\n")
         if not newline:
@@ -176,6 +191,29 @@ def _open(path: Path, inode: int) -> int:
 
 def _mark(fd: int, offset: int) -> int:
     return zlib.crc32(os.pread(fd, min(offset, MARK_BYTES), 0))
+
+
+def _entry_after(fd: int, offset: int) -> tuple[int, int] | None:
+    """The offset and time of an entry soon after `offset`; None if there is only damage, or the file's end."""
+    pieces = os.pread(fd, CHUNK, offset).split(b"\n")[:-1]
+    for number, piece in enumerate(pieces):
+        if (number or not offset) and (line := parse_entry(piece)) is not None:
+            return offset, line.time_ns
+        offset += len(piece) + 1
+    return None
+
+
+def _before(fd: int, since_ns: int) -> int:
+    """The offset of an entry shortly before this time; the file's first entry is before it."""
+    low, high = 0, os.fstat(fd).st_size
+    while high - low > CHUNK:
+        middle = (low + high) // 2
+        found = _entry_after(fd, middle)
+        if found is not None and found[1] < since_ns:
+            low = found[0]
+        else:
+            high = middle
+    return low
 
 
 class _Position(NamedTuple):
