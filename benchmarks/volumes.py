@@ -1,8 +1,8 @@
 """What moves, backups and standby copies cost a PostgreSQL under light write load, and the copy beside plain rsync.
 
-A client on the manager updates a random row of pgbench's table ten times a second, each time on a new connection. So
-every segment of the table changes between two passes, which is the worst case for the last one. Plain rsync runs
-between the same two hosts, against an rsync daemon and without encryption; both sides' times include the flush.
+A client on the manager updates a random row of pgbench's table ten times a second, each time on a new connection. The
+checkpoint at shutdown then changes every segment of the table, which is the worst case for a move's last pass. Plain
+rsync runs between the same two hosts, against an rsync daemon and without encryption. Both times include the flush.
 """
 
 import itertools

@@ -20,6 +20,7 @@ SECONDS = 70
 """A busy machine plays fewer of them."""
 
 
+@pytest.mark.thorough
 def test_sequences_of_fixed_seeds() -> None:
     with arena(f"{RUN}-gen", TODAY) as (dockerd, shoald):
         both, help = duel(dockerd, shoald), read_help(dockerd)

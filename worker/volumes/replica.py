@@ -41,6 +41,7 @@ class Replica:
         self._connect = connect
         self._owner = owner
         self._since: int | None = None
+        self._has_all = False
         self._total = self._copied = self._flushed_at = 0
         self.volumes: list[VolumeInfo] = []
         """As of the last pass."""
@@ -92,17 +93,19 @@ class Replica:
             directories = [self.directory / volume.name for volume in manifest.volumes]
             for stale in set(self.directory.iterdir()) - set(directories):
                 await to_its_end(asyncio.to_thread(remove_tree, stale))
+            sparse = not self._has_all  # files that are still missing are not among the changed ones
             for directory in directories:
+                sparse = sparse or not directory.exists()
                 directory.mkdir(mode=0o700, exist_ok=True)
                 if self._since is not None:
-                    await rsync.receive_changed(stream, directory)
+                    sparse |= await rsync.receive_changed(stream, directory)
             if mode is Mode.LIVE:
                 self._since = manifest.started_at
             for directory in directories:
-                await rsync.receive(stream, directory, live=mode is Mode.LIVE, counted=self._count)
+                await rsync.receive(stream, directory, live=mode is Mode.LIVE, sparse=sparse, counted=self._count)
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
-        self.volumes, self._copied = manifest.volumes, self._total
+        self.volumes, self._copied, self._has_all = manifest.volumes, self._total, True
         return result
 
     def _count(self, size: int) -> None:

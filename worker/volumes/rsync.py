@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import socket
 import stat
 import subprocess
@@ -41,17 +42,20 @@ numeric ids = yes
 munge symlinks = no
 """
 _OPTIONS = (
-    *("--archive", "--hard-links", "--acls", "--xattrs", "--sparse", "--numeric-ids", "--delete"),
+    *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--delete"),
     *("--inplace", "--no-whole-file", "--modify-window=-1"),
 )
 _RSH = Path(__file__).with_name("rsh.py")
 _PARTIAL, _VANISHED = 23, 24
 _PATH_MAX = 1 << 16
+_ENTRY = re.compile(rb"(\d{1,20}) (\d{1,20}) (.+)", re.DOTALL)
+_HOLE_MIN = 4096
 
 
 async def send_changed(stream: PeerStream, directory: Path, since_ns: int, *, live: bool) -> None:
-    """The paths of the files whose inode changed after `since_ns`."""
-    argv = ["find", ".", "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since_ns // NS}", "-printf", r"%P\0"]
+    """Blocks, size and path of each file whose inode changed after `since_ns`."""
+    argv = ["find", ".", "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since_ns // NS}"]
+    argv += ["-printf", r"%b %s %P\0"]
     async with programs.running(argv, cwd=directory, stdout=subprocess.PIPE) as child:
         assert child.process.stdout is not None
         while data := await child.process.stdout.read(CHUNK_BYTES):
@@ -63,13 +67,17 @@ async def send_changed(stream: PeerStream, directory: Path, since_ns: int, *, li
     await stream.end()
 
 
-async def receive_changed(stream: PeerStream, directory: Path) -> None:
-    rest = b""
+async def receive_changed(stream: PeerStream, directory: Path) -> bool:
+    """Returns whether any of the files has holes."""
+    rest, sparse = b"", False
     while data := await stream.read():
-        *paths, rest = (rest + data).split(b"\0")
-        if len(rest) > _PATH_MAX:
-            raise InvalidArgument("the list of changed files has a path that is too long")
-        await to_its_end(asyncio.to_thread(_invalidate, directory, paths))
+        *entries, rest = (rest + data).split(b"\0")
+        files = [_ENTRY.fullmatch(entry) for entry in entries]
+        if len(rest) > _PATH_MAX or not all(files):
+            raise InvalidArgument("the list of changed files is malformed")
+        sparse = sparse or any(int(each[1]) * 512 + _HOLE_MIN <= int(each[2]) for each in files if each)
+        await to_its_end(asyncio.to_thread(_invalidate, directory, [each[3] for each in files if each]))
+    return sparse
 
 
 def _invalidate(directory: Path, paths: Sequence[bytes]) -> None:
@@ -111,13 +119,18 @@ async def send(stream: PeerStream, directory: Path, config: Path) -> None:
                 await receiving
 
 
-async def receive(stream: PeerStream, directory: Path, *, live: bool, counted: Callable[[int], None]) -> None:
-    """Make `directory` equal to the sender's. `live`: files may change meanwhile, and a later pass corrects them."""
+async def receive(
+    stream: PeerStream, directory: Path, *, live: bool, sparse: bool, counted: Callable[[int], None]
+) -> None:
+    """Make `directory` equal to the sender's. `live`: files may change meanwhile, and a later pass corrects them.
+
+    `sparse`: keep holes. The search for them makes the comparison of a large file two thirds slower.
+    """
     loop = asyncio.get_running_loop()
     with ExitStack() as stack:
         control, theirs = map(stack.enter_context, socket.socketpair())
         shell = " ".join(_quoted(word) for word in (sys.executable, "-I", "-S", str(_RSH), str(theirs.fileno())))
-        argv = ["rsync", *_OPTIONS, "--rsh", shell, "source::volume/", "./"]
+        argv = ["rsync", *_OPTIONS, *["--sparse"] * sparse, "--rsh", shell, "source::volume/", "./"]
         async with programs.running(argv, cwd=directory, pass_fds=[theirs.fileno()]) as child:
             theirs.close()
             readable = asyncio.Event()

@@ -98,9 +98,11 @@ async def test_owners_modes_xattrs_acls_links_holes_and_special_files_survive(no
         server.bind("socket")
     await replica.run_pass(Mode.LIVE)
     assert described(replica.directory / "data") == described(source)
+    with open(source / "new and sparse", "wb") as file:
+        file.truncate(8 << 20)
     await replica.run_pass(Mode.FINAL)  # compares all of these recent files again, and writes in place
     assert described(replica.directory / "data") == described(source)
-    assert (replica.directory / "data/sparse").stat().st_blocks < 100
+    assert all((replica.directory / "data" / name).stat().st_blocks < 100 for name in ("sparse", "new and sparse"))
 
 
 async def test_changes_that_keep_size_and_time_are_copied(node, monkeypatch):
