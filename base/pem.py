@@ -50,7 +50,7 @@ def _block(content: bytes, match: re.Match[bytes]) -> bytes:
     if not match[0].endswith(b"-----"):
         raise ValueError(f'{position}: "-----BEGIN {label}-----" has no end')
     if label.startswith("ENCRYPTED") or any(line.startswith(b"Proc-Type:") and b"ENCRYPTED" in line for line in lines):
-        raise ValueError(f"{position}: the private key is encrypted, and a daemon has nobody to ask for its passphrase")
+        raise ValueError(f"{position}: the private key is encrypted; remove its passphrase")
     if not any(b":" in line for line in lines):  # headers of old
         try:
             base64.b64decode(b"".join(lines), validate=True)

@@ -37,7 +37,7 @@ def _line(line: bytes, number: int, comment: bytes) -> str:
         if comment and line.lstrip().startswith(comment):
             return line.decode(errors="replace")
         where = f"line {number}: byte 0x{line[error.start]:02x}"
-        raise ValueError(f"{where} is no UTF-8: save the file as UTF-8") from None
+        raise ValueError(f"{where} is not valid UTF-8: save the file as UTF-8") from None
 
 
 DIGITS_MAX = 18

@@ -114,7 +114,7 @@ async def renew(addr: str, identity: Identity, now_ns: int = 0) -> Identity:
     finally:
         await connection.close(None)
     if (fresh.node_id, fresh.cluster_id) != (identity.node_id, identity.cluster_id):
-        raise Internal("the manager issued a certificate for somebody else")
+        raise Internal("the manager issued a certificate for another node")
     return fresh
 
 
@@ -140,11 +140,11 @@ async def _obtain(connection: grpc.aio.Channel, root_pem: bytes, availability: s
             response.certificate_pem, key_pem(key), roots, response.renewal_pem, response.intermediates_pem
         )
         if not identity.root_digest:
-            raise ValueError("signed by nobody we know")
+            raise ValueError("signed by an unknown CA")
     except ValueError as error:
         raise Internal("the manager answered with a certificate that its root did not sign") from error
     if not same_key(identity.certificate_pem, identity.key_pem) or identity.role not in ROLES:
-        raise Internal("the manager answered with a certificate that is not for us")
+        raise Internal("the manager returned a certificate that is not for this node")
     return identity
 
 

@@ -212,7 +212,7 @@ class Daemon:
 
     async def _end_containers(self) -> None:
         if self.host_ends:
-            log.info("the host goes down, containers are stopped")
+            log.info("the host is shutting down; stopping containers")
             await self._engine.networks.leave_load_balancers()
             await self._engine.containers.end_all(self._config.shutdown_timeout)
 

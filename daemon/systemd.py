@@ -40,7 +40,7 @@ class ServiceManager:
                 link.setblocking(False)
                 link.sendto(message.encode(), address)
         except OSError as error:
-            log.warning("the service manager was not told %s: %s", message, error)
+            log.warning("failed to notify systemd of %s: %s", message, error)
 
     async def ask_for_time(self) -> None:
         """Keep the manager from ending us by force, until this call is cancelled."""
@@ -63,7 +63,9 @@ async def host_ends() -> bool:
             )
             response, _ = await process.communicate()
     except (OSError, TimeoutError) as error:
-        log.warning("systemd does not say whether this host goes down, containers run on error=%s", error)
+        log.warning(
+            "failed to ask systemd whether the host is shutting down; leaving containers running error=%s", error
+        )
         return False
     return response.strip() == b"stopping"
 

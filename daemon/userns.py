@@ -33,7 +33,7 @@ def remapped(config: Config) -> Config:
         return config
     name, number = _user(config.userns_remap)
     if number == 0:
-        log.warning("userns-remap: root can't stand for itself; containers have the host's user namespace")
+        log.warning("userns-remap: root cannot be mapped to itself; containers use the host's user namespace")
         return config
     uids, gids = (ranges_of(_read(path), name, number) for path in (SUBUID, SUBGID))
     for found, path in ((uids, SUBUID), (gids, SUBGID)):

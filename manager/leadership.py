@@ -48,7 +48,7 @@ class Leadership:
             await owner.close()
 
     async def _lead(self, change: LeadershipChange) -> None:
-        log.info("this manager leads term=%d", change.term)
+        log.info("this manager is the leader term=%d", change.term)
         while True:
             try:
                 await self._prepare()

@@ -256,7 +256,7 @@ class Manager:
         if cluster is None or not cluster.root_ca.key_pem:
             raise errors.Unavailable("this manager holds no signing key")
         if node is None or role_now(node) != "manager":
-            raise errors.Forbidden("this node is no manager any more")
+            raise errors.Forbidden("this node is no longer a manager")
         return own_identity(cluster, node.id, self._clock.now_ns())
 
     async def run(self, ready: asyncio.Event) -> None:
@@ -526,7 +526,7 @@ class Manager:
 
     async def _leave(self, request: RaftLeaveRequest, peer: Peer) -> RaftLeaveResponse:
         if request.node_id != peer.node_id:
-            raise errors.Forbidden("a manager may take out only itself")
+            raise errors.Forbidden("a manager can only remove itself")
         await self._running().link.execute(ops.LeaveMember(node_id=peer.node_id))
         return RaftLeaveResponse()
 
@@ -542,7 +542,7 @@ class Manager:
             return
         newest = x509.load_pem_x509_certificate(node.certificate.certificate_pem)
         if newest.not_valid_before_utc > certificate.not_valid_before_utc:
-            raise errors.Forbidden(f"node {node.id} is no manager any more")
+            raise errors.Forbidden(f"node {node.id} is no longer a manager")
 
     # --- small things -------------------------------------------------------------------------------------------
 

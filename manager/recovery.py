@@ -93,7 +93,7 @@ def force_new_cluster(state_dir: Path, addr: str, clock: Clock, sealer: KeySeale
     Raises the log's fault, and Unavailable for a missing key; nothing is changed then.
     """
     if _is_empty(state_dir / LOG_FILE):
-        raise NotFound(f"{state_dir / LOG_FILE} is missing or empty: there is no raft log to begin anew from")
+        raise NotFound(f"{state_dir / LOG_FILE} is missing or empty: there is no raft log to start a new cluster from")
     storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, sealer).ring)
     try:
         recovery.force_new_cluster(storage, addr)

@@ -167,5 +167,5 @@ class Tunnels:
     def _of(self, tunnel_id: str, peer: Peer) -> Tunnel:
         tunnel = self._tunnels.get(tunnel_id)
         if tunnel is None or tunnel.node_id != peer.node_id:
-            raise errors.NotFound("nobody is there any more")
+            raise errors.NotFound("the tunnel is closed")
         return tunnel

@@ -21,7 +21,7 @@ def force_new_cluster(storage: Storage, addr: str) -> None:
     """
     raft_id = storage.raft_id()
     if raft_id is None:
-        raise StorageCorrupt("there is no raft log to begin anew from")
+        raise StorageCorrupt("there is no raft log to start a new cluster from")
     hard_state, entry = forced_change(storage.load(), raft_id, addr)
     storage.save(hard_state, None, (entry,))
 

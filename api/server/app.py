@@ -247,7 +247,7 @@ class App:
             return taken
         started = request.get(STREAMING)
         if started is not None and started.prepared:
-            raise ConnectionResetError(f"the answer had begun when it failed: {message}")
+            raise ConnectionResetError(f"the request failed after the response had started: {message}")
         if status == 304:
             return web.Response(status=304)
         body = msgspec.json.encode({"message": message}) + b"\n"

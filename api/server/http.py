@@ -182,7 +182,7 @@ def auth_config(request: web.Request) -> AuthConfig | None:
     try:
         return decode_auth(request.headers.get("X-Registry-Auth", ""))
     except InvalidArgument as error:
-        log.info("registry credentials passed over path=%s reason=%s", request.path, error.message)
+        log.info("ignoring invalid registry credentials path=%s reason=%s", request.path, error.message)
         return None
 
 

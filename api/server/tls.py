@@ -96,7 +96,7 @@ class _Front(asyncio.Protocol):
                 break
             except ssl.SSLError as error:  # a close_notify, or an end without a close_notify
                 if not isinstance(error, ssl.SSLZeroReturnError | ssl.SSLEOFError):
-                    log.info("a client's TLS broke error=%s", error)
+                    log.info("TLS connection from a client failed error=%s", error)
                 data = b""
             if data:
                 inner.protocol.data_received(data)

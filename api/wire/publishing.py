@@ -50,10 +50,10 @@ def check(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
         wrong = next((word for word in words(value) if not _is_address(word)), None if words(value) else value)
         if wrong is not None:
-            raise InvalidArgument(f"label {name}: {wrong!r} is no address of a node: {_RIGHT}")
+            raise InvalidArgument(f"label {name}: {wrong!r} is not a valid node address: {_RIGHT}")
         mine = [port for port in published if f"{PREFIX}{port.published_port}" == name]
         if only_ipv6(value) and not all(port.protocol.lower() == "tcp" for port in mine):
-            raise InvalidArgument(f"label {name}: only TCP ports answer at IPv6 addresses")
+            raise InvalidArgument(f"label {name}: only TCP ports can be published on IPv6 addresses")
 
 
 def only_ipv6(value: str) -> bool:

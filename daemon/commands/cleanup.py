@@ -48,10 +48,12 @@ def end_containers(config: Config) -> None:
         about = _ask("GET", "/info")
     except OSError:
         if containers_run(config):
-            raise Conflict("containers run, and shoald does not answer to end them: shoald install starts it") from None
+            raise Conflict(
+                "containers are running, and shoald is not: start it with shoald install, and try again"
+            ) from None
         return
     if about["Swarm"]["LocalNodeState"] != "inactive":
-        raise Conflict("this host is a node of a swarm: docker swarm leave comes first")
+        raise Conflict("this host is a node of a swarm: run docker swarm leave first")
     for container in _ask("GET", "/containers/json?all=1"):
         _ask("DELETE", f"/containers/{container['Id']}?force=1&v=1")
 

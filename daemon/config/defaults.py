@@ -70,7 +70,7 @@ def _from_flag(text: str) -> Ulimit:
 def _size(given: str | int) -> int:
     found = size(str(given))
     if found is None:
-        raise InvalidArgument(f"default-shm-size: {given!r} is no size, as 64M")
+        raise InvalidArgument(f"default-shm-size: invalid size {given!r} (example: 64m)")
     return found
 
 

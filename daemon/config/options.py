@@ -236,7 +236,7 @@ class Foreign(msgspec.Struct, frozen=True):
     def check(self, value: Any) -> None:
         """Raises InvalidArgument for a value that would otherwise be ignored silently."""
         if self.harmless is not None and value not in self.harmless:
-            raise InvalidArgument(f"{self.key}: {value!r} can't be had: {self.why}")
+            raise InvalidArgument(f"{self.key}: {value!r} is not supported: {self.why}")
 
 
 class Builder(Foreign, frozen=True):
@@ -246,7 +246,7 @@ class Builder(Foreign, frozen=True):
         rights = lowered(lowered(value).get("entitlements"))
         if rights.get("network-host") is False:
             raise InvalidArgument(
-                f"{self.key}: entitlements: network-host: False can't be had: a build gets the host's network when its "
+                f"{self.key}: entitlements: network-host: False is unsupported: a build gets the host's network if its "
                 "client allows it"
             )
 

@@ -185,7 +185,7 @@ def runtime_command(name: str, value: Any) -> tuple[str, ...]:
         value = {"path": value["options"].get("BinaryName")}
     if not isinstance(value, dict) or not isinstance(value.get("path"), str) or not value["path"]:
         raise InvalidArgument(
-            f"runtimes: {name}: needs a path; other runtimes of containerd (runtimeType) can't be had"
+            f"runtimes: {name}: needs a path; other runtimes of containerd (runtimeType) are not supported"
         )
     arguments = value.get("runtimeArgs") or []
     if not isinstance(arguments, list):

@@ -235,7 +235,7 @@ def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeS
         else:
             advertised = state.advertise_addr
     except InvalidArgument as error:
-        log.warning("the node's address was not found anew reason=%s", error)
+        log.warning("failed to look up the node's address again reason=%s", error)
         return state
     if advertised != state.advertise_addr and not still_there(bound, interfaces):
         bound = joined(host_of(advertised), split(bound)[1])

@@ -125,7 +125,7 @@ class Membership:
     def _give_up(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
         self._happened(Event.FILES_LOST, LOST.format(reason))
-        log.error("this node can't come back to its swarm: %s", self._error)
+        log.error("failed to rejoin the swarm: %s", self._error)
 
     def _resume(self, state: NodeState, identity: Identity) -> asyncio.Task[None]:
         self._happened(Event.RETURN)
@@ -140,7 +140,7 @@ class Membership:
                 await member.start(again=True)
                 self._happened(Event.STARTED)
             except (ShoalError, OSError) as error:
-                log.error("this node can't take part in its swarm error=%s", error)
+                log.error("failed to start as a swarm node error=%s", error)
                 self._happened(Event.FAILED, str(error))
 
     def _happened(self, event: Event, error: str = "") -> None:
@@ -388,5 +388,5 @@ async def _resigned(manager: Manager) -> None:
             await manager.leave()
             return
         except Unavailable as error:
-            log.info("not let go yet reason=%s", error)
+            log.info("failed to leave the Raft cluster, retrying reason=%s", error)
         await asyncio.sleep(LEAVE_PAUSE_S)

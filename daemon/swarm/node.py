@@ -160,7 +160,7 @@ class SwarmMember:
             except Forbidden:
                 if not again:
                     raise
-                log.info("this node is no manager any more; it goes on as a worker")
+                log.info("this node is no longer a manager; continuing as a worker")
         started = asyncio.Event()
         self._owner.spawn(self.peers.run(split(self.state.listen_addr)[0]), name="peers")
         for service in self._services:
@@ -399,7 +399,7 @@ class SwarmMember:
             if task in done:
                 raise task.result() or Unavailable(self.error or "the manager ended while it started")
             await cancel_and_wait(task)
-            raise Unavailable("the manager did not come to know the swarm in time")
+            raise Unavailable("timed out waiting for the manager to receive the swarm's state")
         self.manager, self._manager_task, self.error = manager, task, ""
         if self.lost_log:
             self._log = RaftLog.USABLE
@@ -427,7 +427,7 @@ class SwarmMember:
             if diskerrors.fails(error):
                 self._without_disk(diskerrors.describe(error))
             else:
-                log.critical("the manager broke", exc_info=error)
+                log.critical("the manager failed unexpectedly", exc_info=error)
                 self.error = f"the manager stopped: {error}"
         finally:
             if self.manager is manager:

@@ -47,7 +47,7 @@ async def found_again(directory: Path, sealer: KeySealer, clock: Clock, default:
     state = read_state(directory)
     if state is None:
         state = await _addresses_again(directory, sealer, clock, identity, default)
-        log.warning("state.json is made anew addr=%s managers=%s", state.advertise_addr, state.remote_managers)
+        log.warning("recreated state.json addr=%s managers=%s", state.advertise_addr, state.remote_managers)
         write_state(directory, state)
     now = readdressed(state, default, interface_addresses())
     if now != state:

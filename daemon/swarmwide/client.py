@@ -108,5 +108,5 @@ class Exchange:
     async def _fill(self) -> None:
         data = await self._stream.read()
         if not data:
-            raise Unavailable("its response broke off")
+            raise Unavailable("its response was cut off")
         self._buffer += data

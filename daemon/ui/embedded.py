@@ -62,7 +62,7 @@ class EmbeddedUi:
             self._certified = certified(pem.read(config.tlscert, pem.CERTIFICATE))
             options = {"certificate": str(config.tlscert), "key": str(config.tlskey), "authorities": str(clients or "")}
         elif address not in LOOPBACK:
-            log.warning("the page is served without TLS: who listens can take a session over address=%s", address)
+            log.warning("the web UI is served without TLS, so an eavesdropper can hijack a session address=%s", address)
         backend = UiBackend(str(path), read_only=config.ui_read_only, cli_user=User.STACKS)
         stack.push_async_callback(backend.close)
         server = Unprivileged(User.PAGE, "daemon.ui.main", config.exec_root, backend.answering.listen)

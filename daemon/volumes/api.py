@@ -256,7 +256,7 @@ def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
         members: list[Member] = each.members if each.node_id == node_id else []
         if members and (shared := set(each.volumes) & set(names)):
             raise InvalidArgument(
-                f"volume {min(shared)} belongs to service {members[0].service}, and this is no backup of that service. "
+                f"volume {min(shared)} belongs to service {members[0].service}, but the backup does not. "
                 "Restore without --replace, and copy the data"
             )
 

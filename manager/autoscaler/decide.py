@@ -53,13 +53,13 @@ def scale(labels: Mapping[str, str]) -> Scale | None:
     found = _RANGE.fullmatch(first)
     least, most = (int(found[1]), int(found[2])) if found is not None else (0, 0)
     if not 0 < least < most:
-        raise InvalidArgument(f"label {SCALE}: {first!r} is no range of tasks from 1: {_RIGHT}")
+        raise InvalidArgument(f"label {SCALE}: {first!r} is not a range of replicas that starts at 1 or more: {_RIGHT}")
     wanted = dict[str, int]()
     for word in rest:
         name, _, share = word.partition("=")
         percent = whole(share.removesuffix("%"))
         if name not in ("cpu", "memory") or name in wanted or not percent or percent > 100:
-            raise InvalidArgument(f"label {SCALE}: {word!r} is no use of cpu or memory from 1% to 100%: {_RIGHT}")
+            raise InvalidArgument(f"label {SCALE}: {word!r} is not a cpu or memory target from 1% to 100%: {_RIGHT}")
         wanted[name] = percent
     if not wanted:
         raise InvalidArgument(f"label {SCALE}: {text!r} names no use to keep the tasks at: {_RIGHT}")

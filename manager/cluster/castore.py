@@ -22,7 +22,7 @@ class CaStore:
     def cluster(self) -> Cluster:
         cluster = self._store.view().cluster()
         if cluster is None:
-            raise errors.Unavailable("this manager does not know the swarm yet")
+            raise errors.Unavailable("this manager has not received the swarm's state yet")
         return cluster
 
     def node(self, node_id: str) -> Node | None:

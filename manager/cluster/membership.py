@@ -176,7 +176,7 @@ class Membership:
         """Raft first: Raft has to reach the member."""
         node = self._store.view().get(Node, operation.node_id)
         if node is None or node.manager_status is None:
-            raise errors.NotFound(f"node {operation.node_id} is no manager")
+            raise errors.NotFound(f"node {operation.node_id} is not a manager")
         status = node.manager_status
         self._refuse_clone(node.id, status, operation.addr)
         member = self._raft.status().members.get(status.raft_id)

@@ -32,7 +32,7 @@ class RootKeeper:
         def change(batch: Batch) -> None:
             cluster = batch.view.cluster()
             if cluster is None:
-                raise errors.Unavailable("this manager does not know the swarm yet")
+                raise errors.Unavailable("this manager has not received the swarm's state yet")
             batch.put(rotation.begun(cluster, batch.now))
 
         await self._store.update(Component.MANAGER, change)

@@ -185,7 +185,7 @@ def _check_files(kind: Kind, container: ContainerSpec) -> None:
             raise InvalidArgument(f"malformed file {kind} reference, invalid target file name provided")
         for field, value in (("UID", target.uid), ("GID", target.gid)):
             if value and not (value.isascii() and value.isdecimal() and int(value) < 2**32 - 1):
-                raise InvalidArgument(f'{kind} {named[1]}: File.{field} "{value}" is no number of a user or group')
+                raise InvalidArgument(f'{kind} {named[1]}: File.{field} "{value}" is not a numeric user or group ID')
         if target.name in taken:
             raise InvalidArgument(
                 f"{kind} references '{taken[target.name]}' and '{named[1]}' have a conflicting target: '{target.name}'"

@@ -157,7 +157,7 @@ def _zone(name: str, text: str) -> tzinfo:
         return zoneinfo.ZoneInfo(text)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidArgument(
-            f"label {name}: {text!r} is no time zone that this manager knows. Example: Europe/Berlin"
+            f"label {name}: {text!r} is not a time zone known to this manager. Example: Europe/Berlin"
         ) from None
 
 

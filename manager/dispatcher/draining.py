@@ -95,7 +95,9 @@ class Draining:
             if now_s < self._heard.setdefault(new.id, now_s) + LINGER_S:
                 return True
         elif not self.everyone_has(new.meta.version, nodes):
-            log.warning("task is told to stop though some nodes did not say that they know task=%s", new.id)
+            log.warning(
+                "stopping a task although some nodes have not removed it from their load balancers task=%s", new.id
+            )
         self._forget(new.id)
         return False
 

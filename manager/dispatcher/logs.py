@@ -226,7 +226,7 @@ class LogBroker:
         view = self._store.view()
         subscription = self._subscriptions.get(message.order_id)
         if subscription is None or peer.node_id not in subscription.nodes:
-            raise errors.NotFound("nobody reads these logs any more")
+            raise errors.NotFound("the client of these logs has disconnected")
         own = [piece for piece in message.pieces if _is_of(view, piece.task_id, peer.node_id, subscription)]
         await subscription.take(peer.node_id, replace(message, pieces=own))
         return LogsTaken()

@@ -34,7 +34,7 @@ def check_canary(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for anything but a whole number from 1."""
     text = labels.get(CANARY)
     if text is not None and not whole(text):
-        raise InvalidArgument(f"label {CANARY}: {text!r} is no number of tasks: 1")
+        raise InvalidArgument(f"label {CANARY}: {text!r} is not a number of tasks (example: 1)")
 
 
 def applies(spec: ServiceSpec) -> bool:

@@ -129,7 +129,7 @@ class TaskManager:
         managers gave the tasks up meanwhile. Once after each start. Containers of wanted tasks are taken up by their
         controllers."""
         for container_id in await self._engine.strays(known):
-            log.warning("a container of a task that nobody knows is removed container=%s", container_id)
+            log.warning("removing the container of an unknown task container=%s", container_id)
             self._barrier.track_stray(container_id)
             self._owner.spawn(self._remove_stray(container_id), name=container_id)
         self._strays_sought = True
@@ -160,7 +160,7 @@ class TaskManager:
     def _refuse_lagging(self, message: AssignmentsMessage) -> None:
         lags = message.complete and message.index < self._index
         if lags and self._clock.monotonic() - self._index_at < LAG_TOLERATED_S:
-            raise Unavailable(f"the dispatcher stands at index {message.index}, we are at {self._index}")
+            raise Unavailable(f"the dispatcher is at index {message.index}, behind this node's {self._index}")
         if message.complete:
             self._index = message.index
 
@@ -199,7 +199,7 @@ class TaskManager:
                 await controller.run()
                 break
             except Exception:
-                log.exception("controller broke task_id=%s", task_id)
+                log.exception("task controller failed unexpectedly task_id=%s", task_id)
                 await asyncio.sleep(RETRY_S)  # a controller keeps no state that could be half changed: begin again
         del self._controllers[task_id]
         if self._tasks[task_id].retired:

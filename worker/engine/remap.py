@@ -85,7 +85,7 @@ class Remap(msgspec.Struct, frozen=True):
         except OSError as error:
             self.close()
             raise Internal(
-                "userns-remap can't be had on this host: it needs user namespaces, a kernel of 5.19 or later, and a "
+                "userns-remap does not work on this host: it needs user namespaces, a kernel of 5.19 or later, and a "
                 f"data root on a file system with idmapped mounts (ext4, xfs, btrfs): {error}"
             ) from error
 

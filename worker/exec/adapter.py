@@ -178,7 +178,7 @@ class EngineAdapter:
         """For the engine, at each start of a container with secrets or configs."""
         task = self._with_secrets.get(container_id)
         if task is None:
-            raise Conflict(f"container {container_id} can't start: its secrets and configs went with its task")
+            raise Conflict(f"container {container_id} can't start: its secrets and configs were removed with its task")
         return self.dependencies.files(task)
 
     async def observe(self, task: Task) -> Observation:

@@ -262,6 +262,6 @@ async def _caught(work: Awaitable[None]) -> ShoalError | None:
     except ShoalError as error:
         return error
     except Exception:
-        log.exception("the engine broke")
+        log.exception("unexpected error in the engine")
         return Internal("internal error; see the node's log")
     return None

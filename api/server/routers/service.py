@@ -35,7 +35,7 @@ def _auth(request: web.Request) -> str:
     try:
         return header if decode_auth(header) is not None else ""
     except InvalidArgument as error:
-        log.warning("login passed over path=%s error=%s", request.path, error.message)
+        log.warning("ignoring invalid registry credentials path=%s error=%s", request.path, error.message)
         return ""
 
 

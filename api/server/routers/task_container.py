@@ -117,7 +117,7 @@ async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: byte
         data = await tunnel.read()
         response += data
         if not data or len(response) > HEAD_BYTES_MAX:
-            raise Unavailable("the task's node gave no answer")
+            raise Unavailable("the task's node sent no response")
     lines, _, rest = response.partition(b"\r\n\r\n")
     status, content = _STATUS.match(lines), _KIND.search(lines)
     return Head(int(status[1]) if status else 502, content[1].decode() if content else "", rest)

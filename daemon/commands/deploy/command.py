@@ -60,7 +60,9 @@ def main(words: Sequence[str]) -> str:
 def _deploy(remote: Remote, given: argparse.Namespace) -> str:
     info = remote.get("/info")
     if not info["Swarm"]["ControlAvailable"]:
-        raise NotInSwarm(f"cannot deploy: {remote.name} is no swarm manager. Run docker swarm init, or use a manager")
+        raise NotInSwarm(
+            f"cannot deploy: {remote.name} is not a swarm manager. Run docker swarm init, or use a manager"
+        )
     project = Project(
         given.name, remote.environment, files=given.file, env_files=given.env_file, profiles=given.profile
     )

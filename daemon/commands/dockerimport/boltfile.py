@@ -105,7 +105,7 @@ class _Walk:
         """The same for a page's content."""
         _, kind, count, _ = _HEAD.unpack_from(page)
         if depth == 0 or kind not in (_BRANCH, _LEAF):
-            raise InvalidArgument("the file's tree leads to a page that is none of it")
+            raise InvalidArgument("the file's tree refers to an invalid page")
         for number in range(count):
             if kind == _BRANCH:
                 _, _, below = _BRANCH_ELEMENT.unpack_from(page, _HEAD.size + number * _BRANCH_ELEMENT.size)
@@ -115,7 +115,7 @@ class _Walk:
             flags, offset, key_size, size = _LEAF_ELEMENT.unpack_from(page, position)
             start = position + offset + key_size
             if start + size > len(page):
-                raise InvalidArgument("a value of the file ends behind its page")
+                raise InvalidArgument("a value in the file extends beyond its page")
             yield page[position + offset : start], page[start : start + size], bool(flags & _IS_BUCKET)
 
 
@@ -123,7 +123,7 @@ def _newest(data: bytes) -> _File:
     """The file after its last finished transaction. The offset of the second meta page gives the page size."""
     found = [file for offset in (0, *_offsets()) if (file := _meta(data, offset)) is not None]
     if not found:
-        raise InvalidArgument("the file has no meta page that is whole")
+        raise InvalidArgument("the file has no valid meta page")
     return max(found, key=lambda file: file.transaction)
 
 

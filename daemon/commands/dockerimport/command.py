@@ -49,12 +49,12 @@ def main(words: Sequence[str]) -> str:
         try:
             importer.carry(plan)
         except KeyboardInterrupt:
-            raise Cancelled("broken off; the same command goes on from here") from None
+            raise Cancelled("interrupted; run the same command again to continue") from None
     text = summary(importer.done, [*plan.left, *importer.failed])
     failed = len(importer.failed) + sum(each.damaged for each in plan.left)
     if failed:
         sys.stdout.write(text + "\n")
-        raise Upstream("not all came over; the same command tries again what failed")
+        raise Upstream("some objects were not imported; run the same command again to retry them")
     return text
 
 

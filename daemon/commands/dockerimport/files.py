@@ -61,12 +61,12 @@ def line(path: Path) -> str:
 def hex_digits(name: str) -> str:
     """An id, or the digits behind `sha256:`. Raises InvalidArgument."""
     if _HEX.fullmatch(name) is None:
-        raise InvalidArgument(f"{name!r} is no id")
+        raise InvalidArgument(f"{name!r} is not a valid ID")
     return name
 
 
 def component(name: str) -> str:
     """A directory's name, safe as a part of a path. Raises InvalidArgument."""
     if _COMPONENT.fullmatch(name) is None:
-        raise InvalidArgument(f"{name!r} is no name of a directory")
+        raise InvalidArgument(f"{name!r} is not a valid directory name")
     return name

@@ -74,7 +74,7 @@ def read(record: bytes) -> Network | Skipped:
     asked6, subnets6 = _subnets(found.ipam_v6_config, found.ipam_v6_info) if found.enable_ipv6 else (False, [])
     options = (found.generic or {}).get(_OPTIONS) or {}
     if not isinstance(options, dict):
-        raise InvalidArgument(f"network {found.name}: its options are no map")
+        raise InvalidArgument(f"network {found.name}: its options are not a JSON object")
     body = {
         "Name": found.name,
         "Driver": found.network_type,

@@ -371,7 +371,7 @@ def test_steps_have_the_same_host_name_in_each_build(docker: Cli, home: Path, ne
 def test_an_impossible_host_name_of_steps_is_refused(docker: Cli, home: Path) -> None:
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN true\n")
     code, said = docker.told("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
-    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is no host name" in said) == (1, True), said
+    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is not a valid host name" in said) == (1, True), said
 
 
 def test_a_policy_is_refused_and_not_ignored(docker: Cli, home: Path) -> None:

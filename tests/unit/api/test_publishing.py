@@ -30,13 +30,13 @@ def test_places_that_can_be(value: str) -> None:
         ("shoal.publish.80", "10.0.0.5", r"publishes no such port: shoal\.publish\.8080"),
         ("shoal.publish.0", "10.0.0.5", "publishes no such port"),
         ("shoal.publish.web", "10.0.0.5", "publishes no such port"),
-        ("shoal.publish.8080", "", "'' is no address"),
-        ("shoal.publish.8080", "224.0.0.1", "'224.0.0.1' is no address"),
-        ("shoal.publish.8080", "10.0.0", "'10.0.0' is no address"),
-        ("shoal.publish.8080", "fe80::1", "'fe80::1' is no address"),
-        ("shoal.publish.8080", "10.0.0.5:80", "'10.0.0.5:80' is no address"),
-        ("shoal.publish.8080", "node.labels.", "'node.labels.' is no address"),
-        ("shoal.publish.8080", "eth1,a b", "'a b' is no address"),
+        ("shoal.publish.8080", "", "'' is not a valid node address"),
+        ("shoal.publish.8080", "224.0.0.1", "'224.0.0.1' is not a valid node address"),
+        ("shoal.publish.8080", "10.0.0", "'10.0.0' is not a valid node address"),
+        ("shoal.publish.8080", "fe80::1", "'fe80::1' is not a valid node address"),
+        ("shoal.publish.8080", "10.0.0.5:80", "'10.0.0.5:80' is not a valid node address"),
+        ("shoal.publish.8080", "node.labels.", "'node.labels.' is not a valid node address"),
+        ("shoal.publish.8080", "eth1,a b", "'a b' is not a valid node address"),
     ],
 )
 def test_wrong_ones_are_refused(name: str, value: str, fault: str) -> None:
@@ -47,7 +47,7 @@ def test_wrong_ones_are_refused(name: str, value: str, fault: str) -> None:
 def test_an_address_at_which_nothing_could_answer_is_refused() -> None:
     ports = [PortConfig(protocol="udp", target_port=53, published_port=53)]
     dns = ServiceSpec(labels={"shoal.publish.53": "2001:db8::5"}, endpoint_spec=EndpointSpec(ports=ports))
-    with pytest.raises(InvalidArgument, match="only TCP ports answer at IPv6 addresses"):
+    with pytest.raises(InvalidArgument, match="only TCP ports can be published on IPv6 addresses"):
         publishing.check(dns)
     publishing.check(msgspec.structs.replace(dns, labels={"shoal.publish.53": "2001:db8::5,10.0.0.5"}))
     with pytest.raises(InvalidArgument, match=r"port 80 would not answer at 2001:db8::5"):

@@ -37,7 +37,9 @@ def test_a_code_page_of_old_is_passed_over_in_comments_and_else_told_with_its_li
     _, text = read_dockerfile(saved(tmp_path, "FROM busybox\n  # créé ici\nCMD ls\n".encode("latin-1")), "")
     assert [each.name for each in parse(text).instructions] == ["FROM", "CMD"]
     saved(tmp_path, "# Zoë\nFROM busybox\nLABEL by=Zoë\n".encode("latin-1"))
-    with pytest.raises(InvalidArgument, match=r"^Dockerfile: line 3: byte 0xeb is no UTF-8: save the file as UTF-8$"):
+    with pytest.raises(
+        InvalidArgument, match=r"^Dockerfile: line 3: byte 0xeb is not valid UTF-8: save the file as UTF-8$"
+    ):
         read_dockerfile(tmp_path, "")
 
 

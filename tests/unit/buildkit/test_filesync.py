@@ -252,7 +252,7 @@ async def test_what_a_client_may_send_wrongly(tmp_path: Path, disk: Pool) -> Non
         await received(whole, None)
     with pytest.raises(Upstream, match="no such directory"):
         await received(whole, Packet(type=ERR, data=b"no such directory"))
-    with pytest.raises(InvalidArgument, match="nobody asked"):
+    with pytest.raises(InvalidArgument, match="not requested"):
         await received(Packet(type=DATA, id=3, data=b"x"))
     with pytest.raises(InvalidArgument, match="can't be"):
         await received(Packet(stat=Stat(path="n" * 300, mode=FILE)))

@@ -44,7 +44,7 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
         ({"iptables": False}, "rules of the host's firewall"),
         ({"storage-driver": "zfs"}, "overlayfs"),
         ({"selinux-enabled": True}, "SELinux"),
-        ({"builder": {"Entitlements": {"network-host": False}}}, "network-host: False can't be had"),
+        ({"builder": {"Entitlements": {"network-host": False}}}, "network-host: False is unsupported"),
         ({"default-gateway": "fd00::1"}, "default-gateway: "),
         ({"default-runtime": "nvidia"}, "'nvidia' is not among the runtimes"),
         ({"default-runtime": "kata", "runtimes": {"kata": {"runtimeType": "x"}}}, "needs a path"),
@@ -60,7 +60,7 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
         ({"default-ulimits": {"nofile": {"Soft": "1024", "Hard": 2048}}}, "Soft is '1024', and must be a whole number"),
         ({"default-ulimits": {"nofile": {"Soft": 1024}}}, "nofile: Hard is missing"),
         ({"default-ulimits": {"nofile": {"Name": "core", "Soft": 1, "Hard": 1}}}, "Name is 'core'"),
-        ({"default-shm-size": "much"}, "no size"),
+        ({"default-shm-size": "much"}, "invalid size"),
         ({"default-ipc-mode": "host"}, "neither private nor shareable"),
         ({"seccomp-profile": "/nowhere.json"}, "/nowhere.json"),
         ({"bip6": "10.0.0.1/8"}, "bip6: "),
@@ -139,7 +139,7 @@ def test_the_file_is_read_as_it_was_saved(tmp_path: Path, content: bytes) -> Non
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (b'{\n  "group": "K\xf6ln"\n}', "line 2: byte 0xf6 is no UTF-8"),
+        (b'{\n  "group": "K\xf6ln"\n}', "line 2: byte 0xf6 is not valid UTF-8"),
         (b'{\n  "mtu": 1400,\n}', "line 3" if sys.version_info < (3, 13) else "line 2, column 14"),
         (b'{\n  // ours\n  "mtu": 1400\n}', "line 2"),
         (b"[]", "one JSON object"),

@@ -62,5 +62,5 @@ async def test_a_body_is_the_same_however_it_arrives(size: int) -> None:
     ],
 )
 async def test_a_broken_response_is_an_error(response: bytes) -> None:
-    with pytest.raises(Unavailable, match=r"broke off|malformed"):
+    with pytest.raises(Unavailable, match=r"cut off|malformed"):
         await body_of(response, 1000)

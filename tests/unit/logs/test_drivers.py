@@ -45,7 +45,7 @@ TCP = {"gelf-address": "tcp://127.0.0.1:2"}
         ("syslog", {"syslog-facility": "foo"}, "invalid syslog facility"),
         ("syslog", {"syslog-facility": "24"}, "invalid syslog facility"),
         ("syslog", {"syslog-format": "foo"}, "Invalid syslog format"),
-        ("syslog", {"labels-regex": "("}, "labels-regex: '(' is no regular expression"),
+        ("syslog", {"labels-regex": "("}, "labels-regex: '(' is not a valid regular expression"),
         ("syslog", {"mode": "foo"}, "logger: logging mode not supported: foo"),
         ("syslog", {"max-buffer-size": "1m"}, "max-buffer-size option is only supported with 'mode=non-blocking'"),
         ("syslog", {"cache-disabled": "x"}, "invalid value for option cache-disabled: x"),

@@ -34,14 +34,14 @@ def scaled(count: int | None, label: str = WISH, **more: object) -> Service:
 @pytest.mark.parametrize(
     ("label", "fault"),
     [
-        ("", "no range of tasks"),
-        ("10-2 cpu=60%", "no range of tasks"),
-        ("0-2 cpu=60%", "no range of tasks"),
+        ("", "not a range of replicas"),
+        ("10-2 cpu=60%", "not a range of replicas"),
+        ("0-2 cpu=60%", "not a range of replicas"),
         ("2-10", "names no use"),
-        ("2-10 cpu=0%", "no use of cpu or memory"),
-        ("2-10 cpu=120%", "no use of cpu or memory"),
-        ("2-10 load=60%", "no use of cpu or memory"),
-        ("2-10 cpu=60% cpu=70%", "no use of cpu or memory"),
+        ("2-10 cpu=0%", "not a cpu or memory target"),
+        ("2-10 cpu=120%", "not a cpu or memory target"),
+        ("2-10 load=60%", "not a cpu or memory target"),
+        ("2-10 cpu=60% cpu=70%", "not a cpu or memory target"),
         ("2-10 memory=60%", "set --limit-memory"),
     ],
 )

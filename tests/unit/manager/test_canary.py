@@ -66,5 +66,5 @@ def test_a_canary_that_fails_brings_the_old_version_back_however_late() -> None:
 
 @pytest.mark.parametrize("text", ["0", "10%", ""])
 def test_a_wrong_number_is_refused(text: str) -> None:
-    with pytest.raises(InvalidArgument, match="no number of tasks"):
+    with pytest.raises(InvalidArgument, match="not a number of tasks"):
         check_canary({"shoal.canary": text})

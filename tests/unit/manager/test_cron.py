@@ -40,7 +40,7 @@ def scheduled(mode: ServiceMode = JOB, **labels: str) -> ServiceSpec:
         ({SCHEDULE: "61 * * * *"}, "names no time. Bad minute"),
         ({SCHEDULE: "* * *"}, "names no time. Wrong number of fields"),
         ({SCHEDULE: "0 0 30 2 *"}, "names no time"),
-        ({SCHEDULE: "@daily", ZONE: "Europe/Nowhere"}, "is no time zone"),
+        ({SCHEDULE: "@daily", ZONE: "Europe/Nowhere"}, "is not a time zone"),
         ({SCHEDULE: "@daily", OVERLAP: "maybe"}, "'maybe' is none of skip, queue, replace"),
         ({MISSED: "run"}, f"label {MISSED} needs {SCHEDULE}"),
     ],

@@ -105,7 +105,7 @@ async def test_a_demoted_managers_certificate_is_no_managers_any_more(tmp_path: 
         await swarm.until(let_go)
         await asyncio.sleep(max(0.0, 1.05 - (CLOCK.now_ns() - old.issued_ns) / NS))  # certificates count whole seconds
         assert (await renew(swarm.first.addr, old)).role == "worker"
-        with pytest.raises(errors.Forbidden, match="no manager any more"):
+        with pytest.raises(errors.Forbidden, match="no longer a manager"):
             await way.call(request, timeout=5)
         assert (await renew(swarm.first.addr, old)).role == "worker", "it may fetch what it lost"
         await way.close()

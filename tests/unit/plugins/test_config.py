@@ -48,8 +48,11 @@ def test_the_first_format() -> None:
         ({"entrypoint": "run"}, "Expected `array`"),
         ({"interface": {"types": [], "socket": "p.sock"}}, "Interface.Types is empty"),
         ({"interface": {"types": ["volumes"], "socket": "p.sock"}}, "'volumes' is not <prefix>.<capability>/<version>"),
-        ({"interface": {"types": ["docker.volumedriver/1.0"], "socket": "../p.sock"}}, "'../p.sock' is no file name"),
-        ({"interface": {"types": ["docker.volumedriver/1.0"]}}, "'' is no file name"),
+        (
+            {"interface": {"types": ["docker.volumedriver/1.0"], "socket": "../p.sock"}},
+            "'../p.sock' is not a file name",
+        ),
+        ({"interface": {"types": ["docker.volumedriver/1.0"]}}, "'' is not a file name"),
         ({"workdir": "here"}, "WorkDir: 'here' is not an absolute path"),
         ({"propagatedmount": "/"}, "PropagatedMount"),
         ({"propagatedmount": "/a/../b"}, "PropagatedMount"),

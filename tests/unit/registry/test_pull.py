@@ -316,7 +316,7 @@ class TestFaults:
         registry.add("app", "latest", image)
         digest = digest_of(image.blobs()[1])
         registry.blobs[digest] = registry.blobs[digest][:-7]
-        with pytest.raises(Upstream, match="broke off after"):
+        with pytest.raises(Upstream, match="cut off after"):
             await registries.pull(f"{registry.host}/app")
         assert await nothing_left(host)
 

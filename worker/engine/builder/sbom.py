@@ -114,7 +114,7 @@ def _read(directory: Path, scanner: str) -> list[Attestation]:
             try:
                 statement = msgspec.json.decode(raw, type=_Statement)
             except (msgspec.DecodeError, RecursionError) as error:
-                raise InvalidArgument(f"scanner {scanner}: {name} is no statement: {error}") from None
+                raise InvalidArgument(f"scanner {scanner}: {name} is not an in-toto statement: {error}") from None
             if statement.kind != _DOCUMENT:
                 raise InvalidArgument(
                     f"bundle entry {statement.kind[:80]} does not match required predicate type {_DOCUMENT}"

@@ -170,7 +170,7 @@ def _date(request: BuildRequest) -> str:
         return ""
     seconds = whole(text)
     if seconds is None or seconds > EPOCH_MAX:
-        raise InvalidArgument(f"invalid {EPOCH}: {text!r} is no number of seconds")
+        raise InvalidArgument(f"invalid {EPOCH}: {text!r} is not a number of seconds")
     return rfc3339nano(seconds * NS)
 
 
@@ -244,7 +244,7 @@ class _Sources:
                 if not await self._take(
                     CacheImporter(self._tools.registries).from_backend(client.caches(directory), digest)
                 ):
-                    raise InvalidArgument("that is no build cache")
+                    raise InvalidArgument("not a build cache")
             except ShoalError as error:
                 client.warn(f"no cache from {directory}: {error.message}")
         for settings in request.service_caches:

@@ -224,5 +224,5 @@ def _check(exchange: Exchange) -> None:
         case "12":
             raise NotSupported(message or "not implemented")
         case None:
-            raise Upstream("the client broke off the exchange")
+            raise Upstream("the client aborted the request")
     raise Upstream(message or f"the client answered with code {code}")

@@ -160,7 +160,7 @@ class Frames:
         exchange.came += _unpadded(bytes(body)) if flags & _PADDED else body
         exchange.arrived += size
         if exchange.arrived - exchange.credited > EXCHANGE_WINDOW:
-            raise Broken("more came than was allowed")
+            raise Broken("the flow control window was exceeded")
         exchange.ended |= bool(flags & _END_STREAM)
 
     def _control(self, kind: int, flags: int, number: int, body: bytes, changed: set[Exchange]) -> bytes:

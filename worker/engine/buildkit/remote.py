@@ -49,7 +49,7 @@ async def fetch(address: str, session: Session, home: Path, disk: Pool) -> tuple
         await download(address, spool, disk)
         await disk.run(_take, spool, files, address)
     else:
-        raise InvalidArgument(f"no context can be had from {address}")
+        raise InvalidArgument(f"failed to get a build context from {address}")
     return files, ""
 
 
@@ -83,7 +83,7 @@ def _take(spool: Path, files: Path, address: str) -> None:
             spool.unlink()
             return
     if spool.stat().st_size > DOCKERFILE_BYTES_MAX:
-        raise InvalidArgument(f"{address} is no archive, and too long for a Dockerfile")
+        raise InvalidArgument(f"{address} is not an archive, and is too long for a Dockerfile")
     spool.rename(files / DEFAULT_DOCKERFILE)
 
 

@@ -44,7 +44,7 @@ class Session:
         except TimeoutError:
             raise Upstream(f"the client did not answer within {RESPONSE_S:g} s") from None
         if len(found) != 1:
-            raise Upstream("the client gave no answer")
+            raise Upstream("the client sent no response")
         return found[0]
 
     async def greet(self) -> None:

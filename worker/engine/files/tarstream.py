@@ -77,7 +77,7 @@ def _odd_number(raw: bytes, what: str, name: str) -> int:
     try:
         return int(digits, 8)
     except ValueError:
-        raise InvalidArgument(f"invalid tar header: {what} of {name!r} is no octal number") from None
+        raise InvalidArgument(f"invalid tar header: {what} of {name!r} is not an octal number") from None
 
 
 def _pax_records(raw: bytes, name: str) -> dict[str, bytes]:
@@ -103,7 +103,7 @@ def _decimal_ns(raw: bytes, name: str) -> int:
     negative, text = text.startswith("-"), text.lstrip("-")
     whole, _, fraction = text.partition(".")
     if not whole.isdigit() or len(whole) > 12 or (fraction and not fraction.isdigit()):
-        raise InvalidArgument(f"invalid tar header: PAX mtime of {name!r} is no number")
+        raise InvalidArgument(f"invalid tar header: PAX mtime of {name!r} is not a number")
     value = int(whole) * 1_000_000_000 + int((fraction + "000000000")[:9])
     return -value if negative else value
 
@@ -264,5 +264,5 @@ def _pax_int(pax: Mapping[str, bytes], key: str, name: str, otherwise: int) -> i
     if raw is None:
         return otherwise
     if not raw.isdigit() or len(raw) > 20:
-        raise InvalidArgument(f"invalid tar header: PAX {key} of {name!r} is no number")
+        raise InvalidArgument(f"invalid tar header: PAX {key} of {name!r} is not a number")
     return int(raw)

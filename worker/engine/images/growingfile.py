@@ -49,7 +49,7 @@ class GrowingFile(io.RawIOBase):
         with self._news:
             self._news.wait_for(lambda: self._ended or self._size - self._at >= len(buffer))
             if self._ended and not self._whole:
-                raise Cancelled("the file will not be whole")
+                raise Cancelled("the download of the file failed")
         count = os.preadv(self._fd, [buffer], self._at)
         self._at += count
         return count

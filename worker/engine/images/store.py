@@ -181,7 +181,7 @@ class ImageStore:
             if holder not in holders and holder not in unknown
         ]
         for image, holder in stale:
-            log.info("image let go image=%s holder=%s", image, holder[:12])
+            log.info("released an unused image reference image=%s holder=%s", image, holder[:12])
             await self.release(image, holder)
 
     # --- ingestion ---

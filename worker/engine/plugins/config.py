@@ -151,7 +151,9 @@ def _check(config: PluginConfig) -> None:
                 f"invalid plugin config: Interface.Types: {each!r} is not <prefix>.<capability>/<version>"
             )
     if not _SOCKET.fullmatch(config.interface.socket):
-        raise InvalidArgument(f"invalid plugin config: Interface.Socket: {config.interface.socket!r} is no file name")
+        raise InvalidArgument(
+            f"invalid plugin config: Interface.Socket: {config.interface.socket!r} is not a file name"
+        )
     if config.work_dir and not config.work_dir.startswith("/"):
         raise InvalidArgument(f"invalid plugin config: WorkDir: {config.work_dir!r} is not an absolute path")
     if config.propagated_mount and not _is_path(config.propagated_mount):

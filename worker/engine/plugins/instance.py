@@ -103,7 +103,7 @@ class Instance:
                 await self._listening(process)
                 self._process = process
         except (ShoalError, OSError) as error:
-            log.warning("plugin is started anew plugin=%s error=%s", self._record.full_name, error)
+            log.warning("restarting plugin plugin=%s error=%s", self._record.full_name, error)
         if self._process is None:
             await self._again()
         self._keep()

@@ -203,7 +203,7 @@ class _Transfer:
                     last = now
                     self._report(step("Downloading", writer.size, layer.size, _key(layer)))
         if writer.size < layer.size:
-            raise Upstream(f"layer {layer.digest} broke off after {writer.size} of {layer.size} bytes")
+            raise Upstream(f"layer {layer.digest} was cut off after {writer.size} of {layer.size} bytes")
 
 
 def _key(layer: Descriptor) -> str:

@@ -30,7 +30,7 @@ async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, an
             if error.status not in _TRANSIENT or attempt == config.attempts or error.wait_s > _WAIT_MAX_S:
                 raise
             asked_s = error.wait_s
-            log.info("registry asks for patience status=%d attempt=%d", error.status, attempt)
+            log.info("registry request failed, retrying status=%d attempt=%d", error.status, attempt)
         except Upstream:
             # A registry without any response is not asked five times: the next endpoint may be quicker.
             if attempt == config.attempts or not answered():

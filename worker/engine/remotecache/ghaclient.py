@@ -139,18 +139,18 @@ class ActionsCache:
             taken = following
             if attempt < _OTHERS_TRIES:
                 await asyncio.sleep(_OTHERS_S)
-        raise Upstream("the cache service lets nobody write a new index")
+        raise Upstream("the cache service refused a new index")
 
     async def _save(self, key: str, size: int, content: Content) -> None:
         request = {"key": key, "version": VERSION}
         reserved = await self._ask("CreateCacheEntry", request, _Reserved)
         if not reserved.ok:
-            raise Upstream("the cache service takes no new entry")
+            raise Upstream("the cache service refused a new entry")
         address = address_of(reserved.address)
         await self._put(address, size, content)
         finished = await self._ask("FinalizeCacheEntryUpload", {**request, "size_bytes": size}, _Finished)
         if not finished.ok:
-            raise Upstream("the cache service did not take an entry that was sent")
+            raise Upstream("the cache service did not commit an uploaded entry")
 
     async def _put(self, address: URL, size: int, content: Content) -> None:
         """Upload the content of an entry: at once, or as a list of blocks."""
@@ -181,7 +181,7 @@ class ActionsCache:
         try:
             return decode_json(await self.retried(ask), kind)
         except msgspec.MsgspecError as error:
-            raise Upstream(f"the cache service gives an answer that is none: {error}") from error
+            raise Upstream(f"invalid response from the cache service: {error}") from error
 
     async def _sent(self, method: str, address: URL, headers: Mapping[str, str], data: bytes | Content) -> None:
         async with self._request(method, address, headers, data):

@@ -90,7 +90,7 @@ class VolumeStore:
         try:
             check_name(name)
         except InvalidArgument:
-            log.warning("a directory is no volume, and is left alone name=%r", name)
+            log.warning("ignoring a directory that is not a volume name=%r", name)
             return
         log.warning("volume found by its directory volume=%s", name)
         changed_ns = await self._pool.run(self._local.changed_ns, name)
@@ -304,7 +304,7 @@ class VolumeStore:
                     await self.unmount(record.name, user)
             stale = [holder for holder in record.holders if holder not in holders]
             for holder in stale:
-                log.info("volume let go volume=%s holder=%s", record.name, holder[:12])
+                log.info("released an unused volume reference volume=%s holder=%s", record.name, holder[:12])
                 await self.release(record.name, holder)
             if stale and record.anonymous and not self._volumes[record.name].holders:
                 await self.remove(record.name)
@@ -382,7 +382,9 @@ class VolumeStore:
                 known = await (await self._driver(record.driver)).get(name)
             except ShoalError as error:
                 # Docker's way, too: the volume is still ours to show and to remove.
-                log.warning("plugin does not tell of volume=%s driver=%s error=%s", name, record.driver, error)
+                log.warning(
+                    "failed to get the status from the plugin volume=%s driver=%s error=%s", name, record.driver, error
+                )
             else:
                 add_known(shown, known)
         return shown

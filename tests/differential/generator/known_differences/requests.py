@@ -22,7 +22,7 @@ _INVALID = {
     "opening seccomp profile failed": r'"seccomp={}?"',
     "in a port binding": r'"HostIp": "x"|"HostPort": "x"|: \[null\]',
     "No image specified": '"Image": (""|null)',
-    "is no device with a limit above": r'"Blkio\w+": \[{}',
+    "is not a device with a limit above": r'"Blkio\w+": \[{}',
     "is not a valid IP address": r'"Dns": \["x?"',
     "mac-address and the network mode": '"MacAddress": "[^"].*"NetworkMode"|"NetworkMode".*"MacAddress": "[^"]',
 }

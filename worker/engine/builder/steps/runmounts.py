@@ -226,7 +226,7 @@ def _within(root: Path, path: str) -> Path:
     try:
         fd = open_in_root(top, path or ".", os.O_PATH)
     except OSError as error:
-        raise InvalidArgument(f"the source of a mount can't be had: {path}: {sources.reason_of(error)}") from None
+        raise InvalidArgument(f"failed to open the source of a mount: {path}: {sources.reason_of(error)}") from None
     finally:
         os.close(top)
     try:

@@ -94,7 +94,7 @@ async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
 def _hostname(given: str | None) -> str:
     """Raises InvalidArgument for a name that can't stand in a hosts file."""
     if given and not re.fullmatch(r"[\w.-]{1,64}", given, re.ASCII):
-        raise InvalidArgument(f"{_HOSTNAME}: {given!r} is no host name")
+        raise InvalidArgument(f"{_HOSTNAME}: {given!r} is not a valid host name")
     return given or SANDBOX
 
 

@@ -155,10 +155,10 @@ class Receiver:
         directory = open_in_root(self._root, "/".join(parents), _DIRECTORY)
         try:
             if not stat.S_ISREG(os.stat(first, dir_fd=directory, follow_symlinks=False).st_mode):
-                raise InvalidArgument(f"{entry.path!r} is a link to what is no file")
+                raise InvalidArgument(f"{entry.path!r} is a hard link to something other than a file")
             os.link(first, name, src_dir_fd=directory, dst_dir_fd=parent.made, follow_symlinks=False)
         except FileNotFoundError:
-            raise InvalidArgument(f"{entry.path!r} is a link to a file that did not come") from None
+            raise InvalidArgument(f"{entry.path!r} is a hard link to a file that was not sent") from None
         finally:
             os.close(directory)
 
@@ -188,7 +188,7 @@ class Receiver:
     def _take_data(self, packet: Packet) -> None:
         entry = self._wanted.get(packet.id)
         if entry is None:
-            raise InvalidArgument("the client sent a file that nobody asked for")
+            raise InvalidArgument("the client sent a file that was not requested")
         fd = self._open.get(packet.id)
         if fd is None:
             if len(self._open) >= OPEN_MAX:

@@ -40,7 +40,7 @@ class Sender:
     def open(self, number: int) -> BinaryIO:
         """Open a file by its number, counted from 0 over all entries. Raises InvalidArgument, OSError."""
         if number not in self._files:
-            raise InvalidArgument("the client asked for what is no file")
+            raise InvalidArgument("the client requested something other than a file")
         root, path = self._files[number]
         return os.fdopen(open_in_root(root, path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
 

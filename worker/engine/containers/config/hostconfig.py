@@ -149,7 +149,9 @@ def resources_ok(
     for name, devices in throttled(limits).items():
         for path, rate in devices:
             if not path.startswith("/") or rate <= 0:
-                raise InvalidArgument(f"Blkio limit ({name}): {path!r} with {rate} is no device with a limit above 0")
+                raise InvalidArgument(
+                    f"Blkio limit ({name}): {path!r} with {rate} is not a device with a limit above 0"
+                )
     if limits.cpu_percent or limits.io_maximum_bandwidth or limits.io_maximum_iops:
         warnings.append("CpuPercent, IOMaximumBandwidth and IOMaximumIOps are for Windows daemons only. Discarded.")
     for ulimit in limits.ulimits or []:
@@ -197,7 +199,7 @@ def _rate(value: int | str) -> int:
     """A number, or its text."""
     number = whole(value) if isinstance(value, str) else value
     if number is None:
-        raise InvalidArgument(f"Rate: {value!r:.40} is no number")
+        raise InvalidArgument(f"Rate: {value!r:.40} is not a number")
     return number
 
 

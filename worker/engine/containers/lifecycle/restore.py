@@ -159,7 +159,7 @@ class Restorer:
             await self._attachments.take_up(container)
             self._runs.watch(container, process)
             return
-        log.warning("container is gone without a trace container=%s", container.id[:12])
+        log.warning("container exited without leaving an exit status container=%s", container.id[:12])
         lost = Exit(LOST_EXIT_CODE, self._deps.clock.now_ns(), error="the container ended while the daemon was away")
         await self._runs.ended(container, lost)
 

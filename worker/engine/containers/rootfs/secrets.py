@@ -43,7 +43,9 @@ Source = Callable[[str], Awaitable[Sequence[SecretFile]]]
 
 async def nobody(container_id: str) -> Sequence[SecretFile]:
     """The source of an engine without a swarm."""
-    raise Conflict(f"container {container_id} can't start: its secrets and configs came from a swarm that is gone")
+    raise Conflict(
+        f"container {container_id} can't start: its secrets and configs belong to a swarm that this node has left"
+    )
 
 
 class SecretMounts:

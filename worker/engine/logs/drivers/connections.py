@@ -99,7 +99,7 @@ class StreamLink(_Wordless):
     def _unsent(self) -> bool:
         transport = self._writer.transport
         if transport.is_closing():
-            raise ConnectionResetError("the connection broke")
+            raise ConnectionResetError("the connection was lost")
         if transport.get_write_buffer_size():
             return True
         plain: socket.socket = transport.get_extra_info("socket")

@@ -210,7 +210,7 @@ def _details(options: Mapping[str, str]) -> None:
         try:
             regex.compiled(options.get(name, ""))
         except regex.BadPattern as error:
-            raise InvalidArgument(f"{name}: {options[name]!r} is no regular expression: {error}") from None
+            raise InvalidArgument(f"{name}: {options[name]!r} is not a valid regular expression: {error}") from None
 
 
 # --- single drivers -------------------------------------------------------------------------------------------------

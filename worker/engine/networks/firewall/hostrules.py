@@ -127,7 +127,9 @@ class HostRules:
         try:
             await self._nft.run("\n".join(filter(None, commands)))
         except Internal as error:
-            log.warning("rules are not as we left them, written anew table=%s error=%s", self.table, error)
+            log.warning(
+                "the firewall rules have changed unexpectedly; rewriting them table=%s error=%s", self.table, error
+            )
             return False
         return True
 
@@ -174,7 +176,9 @@ class HostRules:
         try:
             await self._nft.run(commands)
         except Internal as error:
-            log.warning("rules are not as we left them, written anew table=%s error=%s", self.table, error)
+            log.warning(
+                "the firewall rules have changed unexpectedly; rewriting them table=%s error=%s", self.table, error
+            )
             await self._rewrite(without=without)
 
     def concerns(self, change: Change) -> bool:
@@ -203,7 +207,7 @@ class HostRules:
             return ""
         names = sorted(name for name, _, _ in wrong)
         text = ", ".join(names[:NAMED_MAX]) + (" ..." if len(names) > NAMED_MAX else "")
-        log.warning("rules were changed by others, written anew table=%s what='%s'", self.table, text)
+        log.warning("another program changed the firewall rules; rewriting them table=%s what='%s'", self.table, text)
         await self._rewrite()
         return text
 

@@ -142,7 +142,9 @@ class Attachments:
         try:
             await self._ask(made.network_id, record.container_id, record.container_name, settings, record.hostname)
         except ShoalError as error:
-            log.warning("the swarm knows a container by its old name container=%s error=%s", record.container_id, error)
+            log.warning(
+                "failed to report a container's new name to the swarm container=%s error=%s", record.container_id, error
+            )
 
     def done(self, container_id: str) -> None:
         """The container's sandbox exists now, or the start has failed."""
@@ -191,7 +193,7 @@ class Attachments:
                 while not self._has_arrived(request, attachment):
                     await self._notified.wait()
         except TimeoutError:
-            raise Unavailable(f"network {attachment.network_name} did not come to this node in time") from None
+            raise Unavailable(f"network {attachment.network_name} did not reach this node in time") from None
         if ipam is not None and ipam.ipv6_address:
             self._check6(attachment, request.name, ipam.ipv6_address)
         return attachment
@@ -243,7 +245,7 @@ class Attachments:
                         await self.managers.detach(surplus)
                         self._returned |= set(surplus)
             except ShoalError as error:
-                log.info("places on networks are not given back yet reason=%s", error)
+                log.info("failed to release network attachments, retrying reason=%s", error)
                 await asyncio.sleep(RETRY_S)
 
     def _surplus(self) -> list[str]:

@@ -294,7 +294,7 @@ class Ingress:
                 changes = loadbalancer.change_publications(loadbalancer.INGRESS_SANDBOX, self._sandbox, wanted)
                 await self._pool.run(_apply_in, namespace, changes)
             except Internal as error:
-                log.warning("gate is not as we left it, written anew error=%s", error)
+                log.warning("the ingress sandbox's rules have changed unexpectedly; rewriting them error=%s", error)
             else:
                 self._sandbox = wanted
                 return
@@ -306,7 +306,7 @@ class Ingress:
             try:
                 await self._nft.run(loadbalancer.change_publications(self.table, self._host, wanted))
             except Internal as error:
-                log.warning("mesh is not as we left it, written anew error=%s", error)
+                log.warning("the routing mesh's rules have changed unexpectedly; rewriting them error=%s", error)
             else:
                 self._host = wanted
                 return

@@ -270,7 +270,7 @@ class Overlays:
         try:
             await self._run(_apply_in, Path(sandbox.netns), commands, left - ended, ended, dead)
         except Internal as error:
-            log.warning("balancing is not as we left it, written anew error=%s", error)
+            log.warning("the load balancer's rules have changed unexpectedly; rewriting them error=%s", error)
             await self._write_client(sandbox)
             return
         except OSError:
@@ -325,7 +325,7 @@ class Overlays:
         """The caller has the lock of the network's namespace."""
         network = self.state.networks.get(network_id)
         if network is None:
-            raise Forbidden(f"network {network_id} is not here any more")
+            raise Forbidden(f"network {network_id} is no longer on this node")
         await self._require_encryption(network)
         if network.encrypted:
             async with self._lock:

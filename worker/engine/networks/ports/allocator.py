@@ -135,7 +135,7 @@ def _host_ip(text: str, ipv6: bool, loopback: bool) -> str:
     address = check_address(f'IP address "{text}" in a port binding', text)
     if isinstance(address, ipaddress.IPv6Address):
         if address.is_loopback and not loopback:
-            raise NotSupported("publishing this port on the IPv6 address ::1 is not supported: take 127.0.0.1")
+            raise NotSupported("publishing this port on the IPv6 address ::1 is not supported: use 127.0.0.1")
         if not ipv6:
             raise NotSupported(f"publishing this port on the IPv6 address {text} needs a network with IPv6")
     return str(address)

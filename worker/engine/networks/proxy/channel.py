@@ -70,7 +70,7 @@ class Channel:
     def _decode(self, line: bytes) -> tuple[Message, int | None]:
         message = json.loads(line)
         if not isinstance(message, dict):
-            raise ValueError("a line that is no message")
+            raise ValueError("invalid message")
         if not message.get("fd"):
             return message, None
         if not self._descriptors:

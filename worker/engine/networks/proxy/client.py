@@ -258,7 +258,7 @@ class ProxyClient:
         try:
             link = await self._pool.run(Link, path)
         except (ConnectionRefusedError, FileNotFoundError, ProcessLookupError):
-            log.warning("relay is no more path=%s why=%r", path, _trace(path))
+            log.warning("the userland proxy has exited path=%s why=%r", path, _trace(path))
             path.unlink(missing_ok=True)
             return None
         except OSError as error:
@@ -274,7 +274,7 @@ class ProxyClient:
             result = await self._pool.run(conversation)
         except (OSError, ValueError, LookupError) as error:
             if isinstance(error, TimeoutError) and link.path in self._silent:
-                log.error("relay does not answer and is killed pid=%d", link.pid)
+                log.error("killing the userland proxy, which does not respond pid=%d", link.pid)
                 pidfd_send_signal(link.pidfd, signal.SIGKILL)
             self._silent.add(link.path)
             self._forget(link)

@@ -91,7 +91,7 @@ class SandboxRestorer:
         An endpoint without a link was being made or removed when the daemon ended. Nobody has seen the endpoint yet, so
         the endpoint is removed."""
         if not await self._deps.kernel.namespace_of(record):
-            log.warning("no network namespace any more container=%s", record.container_id)
+            log.warning("the network namespace no longer exists container=%s", record.container_id)
             return
         there = [made for made in record.endpoints if await self._deps.kernel.endpoint_exists(record, made)]
         if len(there) < len(record.endpoints):
