@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from typing import Any
 
 import grpc
 
@@ -152,10 +153,14 @@ class PeerChannel:
     async def _handshake(self, link: socket.socket, peer: PeerAddress, stack: AsyncExitStack) -> PeerStream:
         identity = self._identity()
         stack.callback(link.close)
-        reader, writer = await asyncio.open_connection(
-            sock=link, ssl=tls.context(identity, server=False), server_hostname="", limit=READ_AHEAD_BYTES
-        )
-        stack.callback(_abort, writer)
+
+        async def start_tls() -> Streams:
+            context = tls.context(identity, server=False)
+            streams = await asyncio.open_connection(sock=link, ssl=context, server_hostname="", limit=READ_AHEAD_BYTES)
+            stack.callback(_abort, streams[1])
+            return streams
+
+        reader, writer = await _secured(link, start_tls())
         certificate = tls.peer_certificate(writer)
         stream = PeerStream(reader, writer, tls.node_of(certificate, identity))
         if stream.peer.node_id != peer.node_id:
@@ -196,16 +201,19 @@ class PeerChannel:
 
     async def _serve(self, connection: socket.socket) -> None:
         loop, identity = asyncio.get_running_loop(), self._identity()
-        reader = asyncio.StreamReader(CHUNK_BYTES)
-        protocol = asyncio.StreamReaderProtocol(reader)
+
+        async def start_tls(stack: AsyncExitStack) -> Streams:
+            reader = asyncio.StreamReader(CHUNK_BYTES)
+            protocol, context = asyncio.StreamReaderProtocol(reader), tls.context(identity, server=True)
+            transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=context)
+            writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+            stack.callback(_abort, writer)
+            return reader, writer
+
         with suppress(OSError, ShoalError):  # the client reports these
             async with AsyncExitStack() as stack:
                 async with asyncio.timeout(HANDSHAKE_S):
-                    transport, _ = await loop.connect_accepted_socket(
-                        lambda: protocol, connection, ssl=tls.context(identity, server=True)
-                    )
-                    writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-                    stack.callback(_abort, writer)
+                    reader, writer = await _secured(connection, start_tls(stack))
                     stream = PeerStream(reader, writer, tls.node_of(tls.peer_certificate(writer), identity))
                     await stream.send(PeerGreeting(intermediates_pem=identity.intermediates_pem))
                     hello = await stream.receive(PeerHello)
@@ -228,6 +236,19 @@ class PeerChannel:
             await stream.fail(Internal(f"internal error; see the log of node {self._identity().node_id}"))
         else:
             await stream.fail(Unavailable(f"node {self._identity().node_id} closed the connection"))
+
+
+async def _secured(link: socket.socket, handshake: Coroutine[Any, Any, Streams]) -> Streams:
+    """asyncio leaks the transport of a TLS handshake that is cancelled at its very start. So a cancellation breaks the
+    connection instead, and the handshake fails by itself."""
+    async with alongside(handshake) as task:
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            with suppress(OSError):
+                link.shutdown(socket.SHUT_RDWR)
+            await asyncio.wait([task], timeout=1)
+            raise
 
 
 def _abort(writer: asyncio.StreamWriter) -> None:

@@ -1,6 +1,7 @@
 """The peer channel over real sockets and certificates."""
 
 import asyncio
+import gc
 import os
 import socket
 from contextlib import asynccontextmanager
@@ -110,6 +111,31 @@ async def test_another_node_at_the_address_is_refused():
         with pytest.raises(Unavailable, match="another node answered"):
             async with client.connect(B, "echo"):
                 pass
+
+
+async def test_cancellation_at_any_point_of_the_handshake_leaves_no_transport():
+    server, client = identity("b"), identity("a")
+
+    async def use(channel):
+        async with channel.connect(B, "echo") as stream:
+            await stream.receive(PeerHello)
+
+    def transports():
+        kind = asyncio.selector_events._SelectorTransport
+        return {each for each in gc.get_objects() if type(each).__base__ is kind and each._sock is not None}
+
+    before = transports()
+    gc.disable()  # a leaked transport must still be there to be found
+    try:
+        for steps in range(30):
+            async with pair(server, client) as (channel, _), alongside(use(channel)):
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+        for _ in range(5):  # transports close in later iterations of the loop
+            await asyncio.sleep(0)
+        assert transports() <= before
+    finally:
+        gc.enable()
 
 
 async def test_idle_connections_do_not_lock_nodes_out(monkeypatch):
