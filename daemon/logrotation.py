@@ -17,5 +17,5 @@ def rotates_by_default(data_root: Path) -> bool:
     marker = data_root / MARKER
     if not any((data_root / name).exists() for name in _OF_AN_EARLIER_RUN):
         with contextlib.suppress(OSError):  # the engine reports a full or read-only disk
-            marker.touch()
+            marker.touch(mode=0o600)
     return marker.exists()
