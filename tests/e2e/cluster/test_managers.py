@@ -32,6 +32,7 @@ def three(lab: Lab) -> Iterator[Lab]:
         yield found
 
 
+@pytest.mark.thorough
 def test_a_history_under_faults_is_linearizable(three: Lab) -> None:
     report = run(three, MANAGERS, seconds=14, clients=4, seed=5)
     print(report.text)

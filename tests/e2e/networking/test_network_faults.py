@@ -21,7 +21,7 @@ from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, w
 from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 
-pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
+pytestmark = [pytest.mark.timeout(3 * 3600 if LONG else 120), pytest.mark.thorough]
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
 FOLLOW_S = 5
 """After a task ended or began to run, every table says so within this time."""

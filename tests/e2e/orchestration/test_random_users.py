@@ -157,6 +157,7 @@ def running(lab: Lab) -> Counter[tuple[str, str]]:
     return found
 
 
+@pytest.mark.thorough
 def test_random_users_and_faults_leave_what_was_asked_for(swarm_lab: Lab) -> None:
     print(f"seed {SEED}")
     users = Users(swarm_lab, SEED)

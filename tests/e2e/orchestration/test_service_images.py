@@ -74,6 +74,7 @@ def test_an_update_to_an_image_that_exits_at_once(api: Swarm) -> None:
     api.until(lambda: len(api.tasks("brief")) <= 1 + 2 * 6, "brief", "the history to come down to its limit")
 
 
+@pytest.mark.thorough
 def test_an_update_follows_a_tag_that_has_moved(api: Swarm) -> None:
     def push(label: str) -> None:
         """As someone who works on the image does."""

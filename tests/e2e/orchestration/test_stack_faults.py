@@ -35,6 +35,7 @@ def test_a_rollback_ends_though_a_worker_is_lost_in_the_middle(today: Today, swa
     swarm_lab.start("w1")
 
 
+@pytest.mark.thorough
 def test_nodes_that_were_cut_off_get_the_new_secret(today: Today, swarm_lab: Lab) -> None:
     today.ok("secret", "create", "key.1", "-", stdin="SHOAL-SECRET-first")
     today.ok("service", "create", "--detach", "--name", "reads", "--mode", "global", "--stop-grace-period", "1s",

@@ -89,6 +89,7 @@ def test_go(builds: Builds) -> None:
     assert builds.inside("go", "id -un; which go; ls /go /src 2>/dev/null; true") == "nobody\n"
 
 
+@pytest.mark.thorough
 def test_node_with_npm(builds: Builds) -> None:
     registry = f"--build-arg=NPM_CONFIG_REGISTRY=http://{builds.registry}/npm/"
     builds.build("node", registry)

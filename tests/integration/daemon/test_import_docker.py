@@ -101,6 +101,7 @@ def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m",
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.thorough
 def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
     with dockerd("moving", tmp_path, "overlay2") as (lab, docker):
         compose = project(Api(lab.socket("m1")), tmp_path)
