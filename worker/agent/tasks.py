@@ -115,14 +115,17 @@ class TaskManager:
             gone |= self._tasks.keys() - wanted.keys()
         changed = {task.id: self._merged(task) for task in wanted.values()}
         changed |= {task_id: replace(self._tasks[task_id], retired=True) for task_id in gone - wanted.keys()}
+        await self._save_and_apply(changed)
+        self._index, self._index_at = max(self._index, message.index), self._clock.monotonic()
+        return networks
+
+    async def _save_and_apply(self, changed: dict[str, AssignedTask]) -> None:
         # Memory first, then the write, here and in `_moved`: writes then go to disk in the order of the changes.
         self._tasks.update(changed)
         await self._storage.save(changed.values())
         for task_id in changed:
-            if task_id in self._tasks:
+            if task_id in self._tasks:  # a task can end and be removed during the write
                 self._apply(self._tasks[task_id])
-        self._index, self._index_at = max(self._index, message.index), self._clock.monotonic()
-        return networks
 
     async def _remove_strays(self, known: Collection[str]) -> None:
         """Remove containers of tasks unknown to the managers and to our records: the records were lost, and the
@@ -152,10 +155,7 @@ class TaskManager:
         """The node is none of the swarm's any more: stop and remove every task. Durable on return."""
         self._engine.dependencies.forget()
         changed = {task_id: replace(item, retired=True) for task_id, item in self._tasks.items() if not item.retired}
-        self._tasks.update(changed)
-        await self._storage.save(changed.values())
-        for item in changed.values():
-            self._apply(item)
+        await self._save_and_apply(changed)
 
     def _refuse_lagging(self, message: AssignmentsMessage) -> None:
         lags = message.complete and message.index < self._index
