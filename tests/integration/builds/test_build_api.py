@@ -65,6 +65,12 @@ def test_version_2_without_a_session_follows_the_rules_of_buildkit(images: Api) 
     assert images("POST", "/build", tar(Dockerfile=b"FROM busybox\nNONSENSE"), version="2").status == 400
 
 
+@pytest.mark.parametrize(("command", "query"), [("exit 3", {}), ("true", {"rm": 0})], ids=["failed", "rm=0"])
+def test_version_2_leaves_no_container(images: Api, command: str, query: dict[str, int]) -> None:
+    built(images, "FROM busybox", f"RUN {command}", version="2", nocache=1, **query)
+    assert {image["Containers"] for image in images.ok("GET", "/system/df", type="image")["Images"]} == {0}
+
+
 def test_run_without_words_runs_the_images_own_command(images: Api) -> None:
     said = built(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
     assert {"stream": "42\n"} in said

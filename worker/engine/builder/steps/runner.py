@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from api.errors import NotFound, ShoalError
 from api.types.build import BuildRequest
@@ -135,7 +136,8 @@ class Runner:
         """`hidden`: keep the containers from people who clear their host meanwhile. The classic builder shows its
         containers, and may leave them for the user."""
         self._containers = containers
-        self._request = request
+        # Nobody could find or prune a hidden container that was kept.
+        self._request = replace(request, force_remove=True) if hidden else request
         self._hidden = hidden
 
     @contextlib.asynccontextmanager
