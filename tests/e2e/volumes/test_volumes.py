@@ -11,7 +11,7 @@ import pytest
 from lab import swarm
 from tests.e2e.client import Docker, Today
 from tests.e2e.services import spec
-from tests.support.volumes import CREDENTIALS, Writer, copies, docker
+from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker
 
 MOVE = {"shoal.volumes": "move"}
 
@@ -212,3 +212,60 @@ def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab
     docker(lab, "m1", "service", "update", "-d", "--label-rm", "shoal.backup.command", "--label-add",
                "shoal.backup=@every 2s", "saved")  # fmt: skip
     writer.until(lambda: "backup of" not in writer.problems(), "a scheduled backup")
+
+
+@pytest.mark.thorough
+def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, tmp_path):
+    writer, stack = Writer(lab, "kept_db"), tmp_path / "stack.json"
+
+    def deploy(version):
+        service = {
+            "image": "busybox",
+            "command": ["sh", "-c", WRITER.replace("$", "$$")],
+            "environment": {"VERSION": version},
+            "volumes": ["db-a:/a", "db-b:/b"],
+            "deploy": {"labels": MOVE, "placement": {"constraints": ["node.role == worker"]}},
+        }
+        stack.write_text(
+            json.dumps({"version": "3.9", "services": {"db": service}, "volumes": {"db-a": {}, "db-b": {}}})
+        )
+        docker(lab, "m1", "stack", "deploy", "--detach", "-c", str(stack), "kept")
+
+    def writes(node, version):
+        """Waits for a task of this version that appends to the data. Returns the number of lines."""
+
+        def environments():
+            tasks = writer.api.tasks("kept_db", "running")
+            return [task["Spec"]["ContainerSpec"]["Env"] for task in tasks]
+
+        writer.until(lambda: environments() == [[f"VERSION={version}"]], f"version {version}")
+        writer.running(node)
+        before = writer.until(lambda: writer.lines(node), "the first line")
+        return writer.until(lambda: (lines := writer.lines(node)) > before and lines, "another line")
+
+    deploy("1")
+    first = writer.running()
+    second = other(first)
+    writes(first, "1")
+    (writer.path(first) / "marker").write_text("kept")
+    writer.ok("move", "kept_db")
+    moved = writes(second, "1")
+    (task,) = writer.api.running("kept_db")
+    deploy("1")
+    writes(second, "1")
+    assert [each["ID"] for each in writer.api.running("kept_db")] == [task["ID"]]
+
+    deploy("2")
+    writes(second, "2")
+    writer.ok("move", "kept_db")
+    writes(first, "2")
+    docker(lab, "m1", "service", "rollback", "-d", "kept_db")
+    rolled_back = writes(first, "1")
+
+    docker(lab, "m1", "service", "scale", "-d", "kept_db=0")
+    writer.until(lambda: not writer.containers(first), "the task to stop")
+    docker(lab, "m1", "node", "update", "--availability", "drain", first)
+    docker(lab, "m1", "service", "scale", "-d", "kept_db=1")
+    assert writes(second, "1") > rolled_back > moved
+    assert (writer.path(second) / "marker").read_text() == "kept"
+    docker(lab, "m1", "stack", "rm", "kept")
