@@ -40,7 +40,7 @@ class Bundle(NamedTuple):
 
 
 def read_bundle(data: bytes) -> Bundle:
-    """The result is encoded anew, so it has nothing but the PEM blocks. Raises ValueError, without any of the data."""
+    """The result is re-encoded, so it has nothing but the PEM blocks. Raises ValueError, without any of the data."""
     try:
         chain = x509.load_pem_x509_certificates(data)
         public_keys = [each.public_key() for each in chain]
@@ -67,7 +67,7 @@ def read_bundle(data: bytes) -> Bundle:
 
 
 def read_roots(data: bytes) -> bytes:
-    """The certificates in `data`, encoded anew. Raises ValueError."""
+    """The certificates in `data`, re-encoded. Raises ValueError."""
     try:
         return b"".join(each.public_bytes(_PEM) for each in x509.load_pem_x509_certificates(data))
     except x509.InvalidVersion as error:

@@ -15,7 +15,7 @@ _IMAGE_ID = re.compile(r"(?:sha256:)?[0-9a-f]{12,64}")
 
 
 def parsed(text: str) -> Reference | None:
-    """None for an image ID, or anything else that is no name."""
+    """None for an image ID, or anything else that is not a name."""
     try:
         return None if references.is_full_id(text) else references.parse(text).tagged()
     except InvalidArgument:

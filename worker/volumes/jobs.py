@@ -279,6 +279,6 @@ def is_old(record: VolumeRecord, order: SetAsideOrder) -> bool:
 
 
 def _lost_a_volume(last: Complete, replica: Replica) -> bool:
-    """Whether a volume of the last copy was removed on the source, or created anew. The last copy is then kept."""
+    """Whether a volume of the last copy was removed on the source, or recreated. The last copy is then kept."""
     now = {volume.name: volume.created_ns for volume in replica.volumes}
     return any(now.get(volume.name) != volume.created_ns for volume in last.volumes)
