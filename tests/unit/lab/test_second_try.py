@@ -128,9 +128,9 @@ def test_what_passes_at_the_second_try_is_flaky_and_the_run_is_green(tree: Path)
     assert code == 0, said
     assert summary[0] == "e2e: ok"
     assert sorted(summary[1:-1]) == [
-        "unsteady: tests/e2e/test_nothing_left.py::test_is_torn_down_at_the_second_try",
-        "unsteady: tests/e2e/test_one.py::test_fails_once[a b::c[d]/$x'\"*\\\\\\xe9\\n]",
-        "unsteady: tests/e2e/test_two.py::test_crashes_once",
+        "flaky: tests/e2e/test_nothing_left.py::test_is_torn_down_at_the_second_try",
+        "flaky: tests/e2e/test_one.py::test_fails_once[a b::c[d]/$x'\"*\\\\\\xe9\\n]",
+        "flaky: tests/e2e/test_two.py::test_crashes_once",
     ]
     assert summary[-1] == "all ok"
 
@@ -141,7 +141,7 @@ def test_the_site_stage_runs_beside_earlier_stages_and_has_a_second_try(tree: Pa
     code, said, summary = run(tree, "--only", "transcripts,site")
     assert code == 0, said
     assert summary[:2] == ["transcripts: ok", "site: ok"]
-    assert summary[2].startswith("unsteady: tests/site/test_site.py::test_fails_once[")
+    assert summary[2].startswith("flaky: tests/site/test_site.py::test_fails_once[")
     assert "the table of faults" in said.partition("== site")[2]
 
 
@@ -158,7 +158,7 @@ def test_what_fails_twice_is_named_with_both_outputs(tree: Path) -> None:
     code, said, summary = run(tree, "--only", "integration")
     assert code == 1
     assert summary[0] == "integration: FAILED"
-    assert summary[1].startswith("unsteady: tests/integration/test_one.py::test_fails_once[")
+    assert summary[1].startswith("flaky: tests/integration/test_one.py::test_fails_once[")
     assert summary[2:] == ["failed twice: tests/integration/test_one.py::test_always_fails", "FAILED"]
     assert said.count("""assert not "the reason"\n""") == 2
 
