@@ -1,4 +1,4 @@
-# Alerts for Prometheus: name this file in rule_files. `shoald doctor` on a manager tells the details of each.
+# Prometheus alert rules: add this file to rule_files.
 groups:
   - name: shoal
     rules:
@@ -7,10 +7,12 @@ groups:
         for: 15s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.name }} has trouble with its {{ $labels.about }}"
+          summary: "Problem with {{ $labels.about }}: {{ $labels.kind }} {{ $labels.name }}"
+          description: "Run shoald doctor on a manager to see the cause and a fix."
       - alert: ShoalWithoutLeader
         expr: max(swarm_manager_leader) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No manager leads the swarm: nothing can be changed, and lost tasks are not replaced"
+          summary: "The swarm has no leader"
+          description: "Changes fail, and lost tasks are not replaced. Bring a majority of the managers back, and run shoald doctor on each."

@@ -1,4 +1,4 @@
-"""`python -m tests.linearizability --seconds 600`: a long run, by hand, as root. Its numbers go to docs/TESTING.md."""
+"""`python -m tests.linearizability --seconds 600`: a long run, by hand, as root."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """`python -m tests.differential.generator [--seed N] [--minutes M]`: play one sequence after the other on both engines.
 
 Each new kind of difference is cut down, and printed as the steps of a scenario. Exit status 1 if there was one. Ctrl-C
-ends the search after the sequences that are being played.
+ends the search after the sequences that are being played. `values.txt` has the values of flags.
 """
 
 from __future__ import annotations
@@ -32,27 +32,26 @@ LONG = 1000
 
 def main(argv: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.differential.generator")
-    parser.add_argument(
-        "--seed", type=int, default=1, help="of the first sequence; each further one has the next number"
-    )
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first sequence; the next ones count up")
     parser.add_argument("--minutes", type=float, default=10)
-    parser.add_argument("--count", type=int, default=10**9, help="of sequences, at most")
+    parser.add_argument("--count", type=int, default=10**9, help="maximum number of sequences")
     parser.add_argument(
         "--kinds",
         nargs="+",
         choices=KINDS,
         default=(),
-        help="only such commands, twelve in a sequence: `create` alone makes twenty times as many containers",
+        help="only such commands, twelve in a sequence. `create` alone makes twenty times as many containers; "
+        "`request`, `ask` and `start` call the API directly, as SDKs do",
     )
-    parser.add_argument("--whole", action="store_true", help="show sequences as they were drawn: much faster")
-    parser.add_argument("--pairs", type=int, default=2, help="of engines that play at the same time")
+    parser.add_argument("--whole", action="store_true", help="do not reduce sequences that differ: much faster")
+    parser.add_argument("--pairs", type=int, default=2, help="number of engine pairs that run in parallel")
     parser.add_argument(
         "--sockets",
         nargs=2,
         type=Path,
         action="append",
         metavar=("DOCKERD", "SHOALD"),
-        help="of engines that run already; once for each pair",
+        help="use running engines that nothing else uses; once for each pair",
     )
     chosen = parser.parse_args(argv)
     age = latest()

@@ -1,4 +1,13 @@
-"""What must hold after every commit. The oracle sees what users see, and keeps its own record of their commands."""
+"""What must hold after every commit. The oracle sees what users see, and keeps its own record of their commands.
+
+- An unpromoted spec stays within the canary count, only a promotion promotes, and a rollback returns to the promoted
+  spec.
+- A slot with `shoal.volumes=stay` gets no other node while its home node is a member.
+- Each scheduled time starts one run with all its tasks. Only the overlap policy, a command or a node ends it early.
+- An unchanged stack file changes nothing.
+- A drain keeps `start-first` and `shoal.min-available`, and shares no volume. A task on a down node stays until it is
+  replaced.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Moments at which the two swarms treat a service differently on purpose, each with its reason. Pure.
 
 Such a moment shows in many places later. So it is recognised by what a command did in both swarms, and excuses later
-differences of this service alone.
+differences of this service alone, except in the settings of containers whose tasks have the same template. A command
+that changes a service whose tasks already differ in a listed way is such a moment, too.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Where the two engines differ on purpose in generated sequences of a swarm: each entry with its reason."""
+"""Where the two engines differ on purpose in generated sequences of a swarm: each entry with its reason.
+
+A command that shows updates or tasks (`service ps`, `service inspect`) may differ while these differ in a listed way.
+"""
 
 from __future__ import annotations
 
