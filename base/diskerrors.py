@@ -54,7 +54,7 @@ def describe(error: BaseException) -> str:
     try:
         usage = os.statvfs(path if path.exists() else path.parent)
     except OSError as other:
-        return f"the disk of {path} fails: {other.strerror}"
+        return f"disk error on {path}: {other.strerror}"
     if usage.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
         return f"the disk of {path} is read-only"
     free, size = usage.f_bavail * usage.f_frsize, usage.f_blocks * usage.f_frsize
@@ -66,7 +66,7 @@ def describe(error: BaseException) -> str:
         needed = getattr(error, "needed", 0)
         more = f", {round(needed / unit, 1):g} {name} needed" if needed else ""
         return f"{NO_SPACE} {path} ({left}{more}, see docker system df)"
-    return f"the disk of {path} fails: {getattr(error, 'strerror', None) or error}"
+    return f"disk error on {path}: {getattr(error, 'strerror', None) or error}"
 
 
 def explained(message: str, cause: BaseException | None) -> str:

@@ -75,9 +75,9 @@ def parse(text: str) -> tuple[str, int]:
     """`point` or `point:N` as (point, N). Raises ValueError naming the variable."""
     point, _, number = text.partition(":")
     if point not in POINTS:
-        raise ValueError(f"{VARIABLE}: there is no point {point!r}: {', '.join(sorted(POINTS))}")
+        raise ValueError(f"{VARIABLE}: unknown fault point {point!r}; expected one of {', '.join(sorted(POINTS))}")
     if number and (not number.isdecimal() or int(number) < 1):
-        raise ValueError(f"{VARIABLE}: {number!r} is no number of times")
+        raise ValueError(f"{VARIABLE}: {number!r} is not a count")
     return point, int(number or 1)
 
 
@@ -107,7 +107,7 @@ def fail_writes(text: str) -> None:
     """From now on, one of so many writes fails; empty: none does. Raises ValueError naming the variable."""
     global _one_of
     if text and (not text.isdecimal() or int(text) < 2):
-        raise ValueError(f"{FAILING}: {text!r} is no number above 1")
+        raise ValueError(f"{FAILING}: {text!r} is not a number above 1")
     _one_of = int(text or 0)
     _dice.seed(_one_of)
 

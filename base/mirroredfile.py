@@ -52,14 +52,14 @@ class MirroredFile(NamedTuple):
         try:
             self._repair(content, mode, keep=keep)
         except OSError as error:
-            log.warning("a file can't be kept twice now file=%s reason=%s", self.first, error)
+            log.warning("failed to write mirror copy file=%s reason=%s", self.first, error)
 
     def _repair(self, content: bytes, mode: int, *, keep: bool) -> None:
         before = _read(self.first)
         if before != content:
             aside = set_aside(self.first).name if keep and before else "nothing"
             write_durably(self.first, content, mode)
-            log.warning("a file was lost or damaged and is back from its copy file=%s kept=%s", self.first, aside)
+            log.warning("restored a lost or damaged file from its mirror copy file=%s kept=%s", self.first, aside)
         if _read(self.second) != content:
             write_durably(self.second, content, mode)
 

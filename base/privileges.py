@@ -97,7 +97,7 @@ def renounce(user: int, root: str, *, network: bool, outlives: bool = False) -> 
     # Last, because a change of the user clears the signal.
     check(libc.prctl(_SET_DEATH_SIGNAL, signal.SIGKILL, 0, 0, 0), "prctl")
     if os.getppid() != parent:
-        raise ProcessLookupError("the parent has ended")
+        raise ProcessLookupError("the parent process has exited")
 
 
 def _bound(wanted: Iterable[Capability]) -> None:

@@ -91,7 +91,7 @@ class Unprivileged:
                 try:
                     await self._run(sockets, options)
                 except OSError as error:
-                    log.error("process can't be started name=%s error=%s", self._name, error)
+                    log.error("failed to start helper process name=%s error=%s", self._name, error)
                 if loop.time() - began_s < SOON_S:
                     await asyncio.sleep(AGAIN_S)
         finally:
@@ -135,7 +135,7 @@ class Unprivileged:
                 while text := await loop.sock_recv(errors, READ_BYTES):
                     self._log(text.decode(errors="replace"))
                 status = await asyncio.to_thread(process.wait)
-                log.error("process has ended, another one is started name=%s status=%d", self._name, status)
+                log.error("helper process exited, restarting name=%s status=%d", self._name, status)
             finally:
                 loop.remove_reader(ours.fileno())
                 loop.remove_writer(ours.fileno())

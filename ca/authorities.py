@@ -82,7 +82,7 @@ class Authorities:
             raise Unauthorized("the certificate is not valid at this time")
         if role.startswith(ROLE_PREFIX) and not role.startswith(JOIN_PREFIX):
             if subject.cluster_id != self.cluster_id:
-                raise Unauthorized("the certificate is of another swarm")
+                raise Unauthorized("the certificate belongs to another swarm")
             if subject.node_id in self.removed:
                 raise Forbidden(f"node {subject.node_id} was removed from the swarm")
         self._check_signer(certificate, role, chain_pem)
@@ -93,11 +93,11 @@ class Authorities:
             return
         signers = self._signers.get(role)
         if signers is None:
-            raise Unauthorized(f"no authority of this swarm gives the role {role!r}")
+            raise Unauthorized(f"no authority of this swarm issues the role {role!r}")
         if role in _BELOW_ROOT:
             signers = [*signers, *self._next_roots(chain_pem)]
         if not any(rotation.issued_by(certificate, signer) for signer in signers):
-            raise Unauthorized(f"the certificate's signer may not give the role {role!r}")
+            raise Unauthorized(f"the certificate's signer may not issue the role {role!r}")
         if len(self._verified) >= VERIFIED_MAX:
             self._verified.clear()
         self._verified.add(certificate)

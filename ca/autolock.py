@@ -24,7 +24,7 @@ PREFIX = "SWMKEY-1-"
 MARK = b"SHOALSEALED1"
 """The beginning of sealed content."""
 KEY_BYTES, _NONCE_BYTES = 32, 12
-LOST = "{} is missing or damaged: without it no unlock key opens what autolock has sealed"
+LOST = "{} is missing or damaged: the files that autolock has encrypted cannot be opened without it"
 WRONG_KEY = "swarm could not be unlocked: invalid key provided"
 
 
@@ -65,7 +65,7 @@ class KeySealer:
             except msgspec.MsgspecError:
                 continue  # the mirror copy serves
             if content.format != 1:
-                raise Internal(f"{self._kept.first}: format {content.format} is of a later release")
+                raise Internal(f"{self._kept.first}: format {content.format} is from a newer release")
             self._key, self._unlock_key = _opened(content.key, _secret_of(unlock_key)), unlock_key
             self._kept.repair(stored)
             return

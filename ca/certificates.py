@@ -90,7 +90,7 @@ def given_root(certificate_pem: bytes, private_pem: bytes, where: str) -> RootCA
         raise InvalidArgument(f"{where}: no self-signed certificate: {error}") from None
     pem, key = certificate.public_bytes(Encoding.PEM), load_key(private_pem)
     if not same_key(pem, key_pem(key)):
-        raise InvalidArgument(f"{where}: the key is not the certificate's")
+        raise InvalidArgument(f"{where}: the key does not match the certificate")
     return RootCA(certificate_pem=pem, key_pem=key_pem(key))
 
 
@@ -99,7 +99,7 @@ def cross_signed(old: RootCA, new: RootCA, now_ns: int) -> bytes:
     so."""
     above = x509.load_pem_x509_certificate(old.certificate_pem)
     if above.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length == 0:
-        raise InvalidArgument("the present root allows no authority below it (path length 0): it can't be replaced")
+        raise InvalidArgument("cannot rotate the root CA: it allows no intermediate CA (path length 0)")
     below = x509.load_pem_x509_certificate(new.certificate_pem)
     signer = load_key(old.key_pem)
     builder = _builder(below.subject, above.subject, load_key(new.key_pem).public_key(), now_ns, ROOT_LIFE_NS)

@@ -90,7 +90,7 @@ async def _join(addr: str, token: Token, clock: Clock, availability: str) -> Ide
             await connection.channel_ready()  # until then, failing handshakes are repeated
         return await _obtain(connection, root_pem, availability)
     except TimeoutError:
-        raise _Broken(f"{addr}: the connection breaks before it is ready") from None
+        raise _Broken(f"{addr}: the connection was closed during the handshake") from None
     except Unauthorized:  # the token was rotated after its acceptance
         raise InvalidArgument(INVALID_TOKEN) from None
     finally:
@@ -142,7 +142,7 @@ async def _obtain(connection: grpc.aio.Channel, root_pem: bytes, availability: s
         if not identity.root_digest:
             raise ValueError("signed by an unknown CA")
     except ValueError as error:
-        raise Internal("the manager answered with a certificate that its root did not sign") from error
+        raise Internal("the manager responded with a certificate that its root did not sign") from error
     if not same_key(identity.certificate_pem, identity.key_pem) or identity.role not in ROLES:
         raise Internal("the manager returned a certificate that is not for this node")
     return identity
@@ -171,7 +171,7 @@ def fetch_root(addr: str, digest: str) -> bytes:
         try:
             pem = x509.load_der_x509_certificate(der).public_bytes(Encoding.PEM)
         except ValueError as error:
-            raise InvalidArgument(f"{addr} shows a certificate that can't be read") from error
+            raise InvalidArgument(f"{addr} presented an invalid certificate") from error
         found = root_digest(pem)
         if found == digest:
             return pem
@@ -209,7 +209,7 @@ def _accepts(addr: str, leaf: KeyPair, root_pem: bytes) -> bool:
                 raise _Broken(f"{addr} closed the connection") from error
             return False
         except OSError as error:
-            raise _Broken(f"{addr} did not answer: {error}") from error
+            raise _Broken(f"{addr} did not respond: {error}") from error
 
 
 def _context() -> ssl.SSLContext:
@@ -227,7 +227,7 @@ def _connection(addr: str, context: ssl.SSLContext, name: str | None) -> Iterato
     try:
         plain = socket.create_connection((host.strip("[]"), int(port)), timeout=HANDSHAKE_S)
     except (OSError, OverflowError) as error:
-        raise Unavailable(f"{addr} can't be reached: {error}") from error
+        raise Unavailable(f"{addr} is unreachable: {error}") from error
     with plain:
         try:
             connection = context.wrap_socket(plain, server_hostname=name)

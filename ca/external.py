@@ -94,7 +94,7 @@ def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) ->
         raise ValueError(f"the certificate is for {found}, not for {list(names)}")
     constraints = [each.value for each in certificate.extensions if isinstance(each.value, x509.BasicConstraints)]
     if any(each.ca for each in constraints):
-        raise ValueError("the certificate is an authority's")
+        raise ValueError("the certificate is a CA certificate")
     hosts = [
         name
         for each in certificate.extensions

@@ -77,7 +77,7 @@ class Renewer:
                 self.identity = await self._renew(self.identity)
             except ShoalError as error:
                 failures += 1
-                log.warning("certificate not renewed failures=%d error=%s", failures, error)
+                log.warning("failed to renew the certificate failures=%d error=%s", failures, error)
                 continue
             self._due_ns = self._plan()
             await self._renewed(self.identity)

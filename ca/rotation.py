@@ -32,9 +32,9 @@ def begun(cluster: Cluster, now_ns: int, given: RootCA | None = None) -> Cluster
     authority below.
     """
     if cluster.root_rotation is not None:
-        raise Conflict("the swarm's root is being replaced already")
+        raise Conflict("a root CA rotation is already in progress")
     if cluster.spec.ca_config.external_cas:
-        raise Conflict("certificates are signed by an external CA: the swarm's root can't be replaced from here")
+        raise Conflict("cannot rotate the root CA: certificates are signed by an external CA")
     fresh = given or create_root(now_ns)
     rotation = RootRotation(root_ca=fresh, cross_signed_pem=cross_signed(cluster.root_ca, fresh, now_ns), began=now_ns)
     return msgspec.structs.replace(cluster, root_rotation=rotation)

@@ -204,7 +204,7 @@ class Daemon:
         self._system.reload(self._config)
         log.info("configuration reloaded")
         if waiting:
-            log.warning("settings that need a restart stay as they were settings=%s", ",".join(waiting))
+            log.warning("changed settings need a restart to take effect settings=%s", ",".join(waiting))
 
     async def run(self, stop: asyncio.Event) -> None:
         """Until `stop` is set."""

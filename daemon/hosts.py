@@ -22,7 +22,7 @@ def split_host(host: str) -> tuple[str, str, int]:
         return "unix", rest, 0
     if scheme == "fd":
         if rest not in ("", "*"):
-            raise InvalidArgument(f"hosts: {host!r}: all sockets of systemd are served: fd://")
+            raise InvalidArgument(f"hosts: {host!r}: use fd:// without a name, which serves all of systemd's sockets")
         return "fd", "", 0
     if scheme == "tcp":
         address, _, port = rest.rstrip("/").rpartition(":")

@@ -76,10 +76,12 @@ async def listen(app: App, config: Config, given: Sequence[socket.socket] = ()) 
         else:
             factory = app.protocol_factory()
             if address not in ("127.0.0.1", "::1", "localhost") and not config.tlsverify:
-                how = "without asking clients for a certificate" if security is not None else "without TLS"
-                log.warning("the API listens %s: whoever reaches it owns this machine host=%s", how, host)
+                how = "without client certificate verification" if security is not None else "without TLS"
+                log.warning("the API listens %s: anyone who can reach it has root access host=%s", how, host)
                 if not config.open_by_choice:
-                    log.warning("this socket opens in %.0f s; at once with --tlsverify=false", SECOND_THOUGHTS_S)
+                    log.warning(
+                        "delaying this socket by %.0f s; pass --tlsverify=false to skip the delay", SECOND_THOUGHTS_S
+                    )
                     await asyncio.sleep(SECOND_THOUGHTS_S)
             if security is not None:
                 factory = tls.secured(factory, security)
@@ -118,7 +120,7 @@ async def open_sockets(address: str, port: int) -> list[socket.socket]:
             return await asyncio.to_thread(_open, address, port)
         except OSError as error:
             if error.errno != errno.EADDRINUSE or time.monotonic() > deadline:
-                raise Conflict(f"can't listen on tcp://{address}:{port}: {error.strerror or error}") from None
+                raise Conflict(f"failed to listen on tcp://{address}:{port}: {error.strerror or error}") from None
         await asyncio.sleep(0.05)
 
 
@@ -138,7 +140,7 @@ async def listen_on(app: App, factory: tls.Factory, address: str, port: int) -> 
     try:
         server = await asyncio.get_running_loop().create_server(factory, address, port, backlog=BACKLOG)
     except OSError as error:
-        raise Conflict(f"can't listen on tcp://{address}:{port}: {error.strerror or error}") from None
+        raise Conflict(f"failed to listen on tcp://{address}:{port}: {error.strerror or error}") from None
     app.add_listener(server)
 
 
@@ -149,7 +151,7 @@ def _unix_socket(path: Path, group: str) -> socket.socket:
         if path.exists():
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
                 if probe.connect_ex(str(path)) == 0:
-                    raise Conflict(f"can't listen on unix://{path}: another daemon answers on it")
+                    raise Conflict(f"failed to listen on unix://{path}: another daemon is using it")
             path.unlink()
         mask = os.umask(0o177)
         try:

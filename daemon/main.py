@@ -85,7 +85,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             privileges.keep(USED, for_good=False)
             uvloop.run(_serve(config, words, manager))
     except ShoalError as error:
-        log.critical("the daemon can't run: %s", error.message)
+        log.critical("the daemon failed: %s", error.message)
         return 1
     return _leave()
 
@@ -116,7 +116,7 @@ def _help() -> int:
     with contextlib.suppress(SystemExit):
         daemon_config.load(["--help"])
     commands = [f"  {name:<14}{command.help}" for name, command in COMMANDS.items()]
-    _print("\n".join(["\ncommands (shoald COMMAND --help tells more):", *commands]))
+    _print("\n".join(["\ncommands (see shoald COMMAND --help):", *commands]))
     return 0
 
 
@@ -158,10 +158,12 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         try:
             daemon.reload(remapped(daemon_config.load(words)))
         except ShoalError as error:
-            log.error("configuration not reloaded, all stays as it was error=%s", error.message.replace("\n", "; "))
+            log.error(
+                "failed to reload the configuration, keeping the old one error=%s", error.message.replace("\n", "; ")
+            )
 
     def dump_stacks() -> None:
-        log.warning("asked for what this daemon is doing path=%s", stackdump.write(config.exec_root))
+        log.warning("wrote a stack dump path=%s", stackdump.write(config.exec_root))
 
     loop.add_signal_handler(signal.SIGUSR1, dump_stacks)
     try:
@@ -187,7 +189,7 @@ async def _end(daemon: Daemon, manager: ServiceManager) -> None:
         await daemon.close()
     finally:
         await asking.close()
-    log.info("daemon ended; %s", "so have containers" if daemon.host_ends else "containers keep running")
+    log.info("daemon stopped; %s", "containers were stopped too" if daemon.host_ends else "containers keep running")
 
 
 def _crash_at() -> str:
@@ -227,7 +229,7 @@ def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
     except OSError as error:
         if not diskerrors.fails(error) or not config.data_root.is_dir():
             raise Internal(f"{config.data_root}: {error}") from error
-        log.error("%s: running containers are looked after, and nothing can be made", diskerrors.describe(error))
+        log.error("%s: running containers are still managed, but nothing can be created", diskerrors.describe(error))
     config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     with contextlib.ExitStack() as stack:
         for path in sorted({root, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`

@@ -68,7 +68,7 @@ def stack(
             finally:
                 process.kill()
     if process.returncode:
-        raise InvalidArgument(errors.strip() or f"docker stack {arguments[0]} ended with {process.returncode}")
+        raise InvalidArgument(errors.strip() or f"docker stack {arguments[0]} exited with {process.returncode}")
     return output
 
 

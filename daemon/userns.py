@@ -98,7 +98,7 @@ def _make_own_user() -> None:
         pwd.getpwnam(OWN_USER)
     except KeyError:
         _run(["useradd", "--system", "--user-group", "--no-create-home", "--shell", "/bin/false", OWN_USER])
-        log.info("user made for userns-remap name=%s", OWN_USER)
+        log.info("created the user for userns-remap name=%s", OWN_USER)
     number = pwd.getpwnam(OWN_USER).pw_uid
     texts = [_read(SUBUID), _read(SUBGID)]
     first = free_range(*texts)
@@ -111,7 +111,7 @@ def _run(command: Sequence[str]) -> None:
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
     except (OSError, subprocess.SubprocessError) as error:
-        raise InvalidArgument(f"userns-remap: the user {OWN_USER} can't be made: {error}") from None
+        raise InvalidArgument(f"userns-remap: failed to create the user {OWN_USER}: {error}") from None
     if done.returncode != 0:
-        words = done.stderr.strip() or f"{command[0]} ended with {done.returncode}"
-        raise InvalidArgument(f"userns-remap: the user {OWN_USER} can't be made: {words}")
+        words = done.stderr.strip() or f"{command[0]} exited with {done.returncode}"
+        raise InvalidArgument(f"userns-remap: failed to create the user {OWN_USER}: {words}")

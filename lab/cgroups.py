@@ -130,7 +130,7 @@ def kill(lab: str, host: str | None = None, *, timeout_s: float = 20.0) -> None:
         if not left:
             return
         if time.monotonic() > deadline:
-            raise LabError(f"processes of lab {lab} will not end: {sorted(left)}")
+            raise LabError(f"processes of lab {lab} did not exit: {sorted(left)}")
         # All are stopped first: a monitor that still ran would write down the end of its container.
         for number in (signal.SIGSTOP, signal.SIGKILL):
             for pid in left:
@@ -169,7 +169,7 @@ def processor_s(lab: str, host: str) -> float:
             told = dict(line.split() for line in usage.read_text().splitlines())
             if "usage_usec" in told:
                 return int(told["usage_usec"]) / 1e6
-    raise LabError(f"no cgroup of host {host} counts processor time")
+    raise LabError(f"no cgroup of host {host} accounts for CPU time")
 
 
 def _directories(lab: str, host: str | None) -> Iterator[Path]:

@@ -80,7 +80,7 @@ def status(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
         power = alive(host.init)
         engine = "stopped" if not alive(host.daemon) else "running"
         if engine == "running" and host.role in ("manager", "worker"):
-            engine = "answering" if ping(lab.socket(host.name)) else "not answering"
+            engine = "answering" if ping(lab.socket(host.name)) else "not responding"
         log = lab.log(host.name)
         print(f"{host.name:<10}{host.role:<10}{host.address:<14}{'on' if power else 'off':<7}{engine:<14}{log}")
     for cut in state.cuts:
@@ -97,7 +97,7 @@ def execute(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
     The command starts in the caller's directory if the host has this directory.
     """
     if not rest:
-        raise LabError("what to run? script/lab exec HOST -- COMMAND …")
+        raise LabError("no command given: script/lab exec HOST -- COMMAND …")
     command = lab.command(a.host, ["sh", "-c", 'cd "$0" 2>/dev/null; exec "$@"', os.getcwd(), *rest])
     sys.stdout.flush()
     os.execvpe(command[0], command, lab.environment())
@@ -192,7 +192,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="script/lab", description="Several swarm hosts on this machine, made of namespaces. See docs/lab.md."
     )
-    parser.add_argument("--name", default="lab", help="which lab (several may be up at once)")
+    parser.add_argument("--name", default="lab", help="which lab (several can run at once)")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
     def command(word: str, call: object, text: str, *, host: bool = False) -> argparse.ArgumentParser:
@@ -203,49 +203,58 @@ def _parser() -> argparse.ArgumentParser:
         return sub
 
     def far(sub: argparse.ArgumentParser) -> None:
-        sub.add_argument("--round-trip", type=float, default=150.0, metavar="MS", help="between two sites (150)")
-        sub.add_argument("--jitter", type=float, default=0.0, metavar="MS", help="so much shorter or longer")
-        sub.add_argument("--loss", type=float, default=0.0, metavar="PERCENT", help="of packets between two sites")
+        sub.add_argument(
+            "--round-trip", type=float, default=150.0, metavar="MS", help="round trip between two sites (default 150)"
+        )
+        sub.add_argument("--jitter", type=float, default=0.0, metavar="MS", help="variation of the round trip")
+        sub.add_argument("--loss", type=float, default=0.0, metavar="PERCENT", help="packet loss between two sites")
 
-    sub = command("up", up, "make the hosts, start their engines, join them into a swarm")
+    sub = command("up", up, "create the hosts, start their engines, and form a swarm")
     sub.add_argument("--sites", default="", metavar="GROUPS", help='as for sites: "m1,w1 / m2,w2 / m3"')
     far(sub)
     sub.add_argument("--managers", type=int, default=3)
     sub.add_argument("--workers", type=int, default=2)
-    sub.add_argument("--no-swarm", action="store_true", help="leave the engines on their own")
+    sub.add_argument("--no-swarm", action="store_true", help="do not form a swarm")
     sub.add_argument("--unprivileged", action="store_true", help="hosts in user namespaces, as in unprivileged LXC")
     sub.add_argument("--no-registry", action="store_true", help="no local registry")
     sub.add_argument(
-        "--engine", choices=get_args(Engine), default="shoald", help="dockerd, dockerd-26, dockerd-28: the real ones"
+        "--engine",
+        choices=get_args(Engine),
+        default="shoald",
+        help="dockerd, dockerd-26, dockerd-28: run that instead of shoald",
     )
     sub.add_argument("--daemon-arg", action="append", default=[], metavar="ARG", help="passed to every engine")
-    sub.add_argument("--timeout", type=float, default=60.0, help="seconds for each stage")
+    sub.add_argument("--timeout", type=float, default=60.0, help="timeout of each stage, in seconds")
     sub.add_argument("--keep", action="store_true", help="leave the lab up when the swarm does not form")
     command("down", down, "remove the lab, whatever its state")
-    command("status", status, "what runs where")
-    command("list", listing, "labs on this machine")
+    command("status", status, "show the state of each host")
+    command("list", listing, "list the labs on this machine")
     command("exec", execute, "run a command inside a host: exec m1 -- docker node ls", host=True)
-    sub = command("logs", logs, "the engine's log", host=True)
+    sub = command("logs", logs, "show a host's engine log", host=True)
     sub.add_argument("-f", "--follow", action="store_true")
     sub.add_argument("-n", "--tail", default="", help="only the last N lines")
-    sub = command("partition", partition, "part hosts: partition m1,w1 / m2,m3 (adds to what is cut)")
+    sub = command("partition", partition, "add a network partition: partition m1,w1 / m2,m3")
     sub.add_argument("sides", nargs="+")
     sub.add_argument("--one-way", action="store_true", help="drop only what the left sends to the right")
-    sub = command("heal", heal, "join what was parted: all, or heal m1 / m2")
+    sub = command("heal", heal, "remove all partitions, or one: heal m1 / m2")
     sub.add_argument("sides", nargs="*")
-    sub = command("sites", sites, "put hosts far apart: sites m1,w1 / m2,w2 / m3; without names: all at one place")
+    sub = command(
+        "sites", sites, "add latency between groups of hosts: sites m1,w1 / m2,w2 / m3; without names, remove it"
+    )
     sub.add_argument("sites", nargs="*")
     far(sub)
-    sub = command("kill", kill, "kill the engine of a host (its containers run on)", host=True)
-    sub.add_argument("--host", dest="whole", action="store_true", help="power loss: everything in the host")
+    sub = command("kill", kill, "kill the engine of a host (its containers keep running)", host=True)
+    sub.add_argument(
+        "--host", dest="whole", action="store_true", help="simulate a power loss: kill everything on the host"
+    )
     sub.add_argument("-s", "--signal", type=_signal, default=int(signal.SIGKILL))
     sub.add_argument("-9", dest="signal", action="store_const", const=int(signal.SIGKILL), help="the default")
-    sub = command("stop", stop, "stop the engine of a host in good order", host=True)
+    sub = command("stop", stop, "stop the engine of a host gracefully", host=True)
     sub.add_argument("--host", dest="whole", action="store_true", help="then switch the host off")
     sub = command("start", start, "start a host and its engine", host=True)
     sub.add_argument("--timeout", type=float, default=60.0)
-    sub = command("scenario", scenario, "run a fault scenario in a lab of its own; without a name: list them")
-    sub.add_argument("scenario", nargs="?", default="", help="its name, or a part of it that fits no other")
-    sub.add_argument("--times", type=int, default=1, help="in a row")
-    command("ip", ip, "the address of a host", host=True)
+    sub = command("scenario", scenario, "run a fault scenario in its own lab; without a name, list them")
+    sub.add_argument("scenario", nargs="?", default="", help="its name, or a unique part of it")
+    sub.add_argument("--times", type=int, default=1, help="number of runs")
+    command("ip", ip, "print the address of a host", host=True)
     return parser

@@ -42,7 +42,7 @@ def spawn(lab: str, host: str, *, known: dict[str, str], unprivileged: bool = Fa
     """Switch a host on: fresh /run, kept /var/lib, new namespaces. `known`: names and addresses for /etc/hosts."""
     for hidden in ("/run", "/var/lib"):
         if ROOT.is_relative_to(hidden) or Path(sys.prefix).is_relative_to(hidden):
-            raise LabError(f"hosts have a {hidden} of their own: the project must not lie below it ({ROOT})")
+            raise LabError(f"each host has its own {hidden}, so the checkout must not be under it ({ROOT})")
     binds = _directories(lab, host, known)
     entered = cgroups.create(lab, host)
     plan = json.dumps(
@@ -149,7 +149,7 @@ def _find(lab: str, host: str, pid_file: Path) -> Process:
             except (FileNotFoundError, ProcessLookupError):
                 continue
         tail = host_log(lab, host).read_text(errors="replace")[-2000:]
-        raise LabError(f"on {host}: the program ended at once:\n{tail}")
+        raise LabError(f"on {host}: the program exited immediately:\n{tail}")
 
     return until(look, timeout_s=60, what=f"the program on {host} to start")
 

@@ -155,7 +155,7 @@ def seed(registry: str, *, timeout_s: float = 15.0) -> None:
             break
         except (urllib.error.URLError, ConnectionError) as error:
             if time.monotonic() > deadline:
-                raise SystemExit(f"the registry does not answer: {error}") from error
+                raise SystemExit(f"the registry does not respond: {error}") from error
             time.sleep(0.05)
     image = build()
     for repository, tags in REPOSITORIES.items():

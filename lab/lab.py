@@ -70,9 +70,9 @@ class Lab:
         failure. `unprivileged`, or SHOAL_LAB_UNPRIVILEGED=1 for all labs, gives each host a user namespace."""
         unprivileged = unprivileged or os.environ.get("SHOAL_LAB_UNPRIVILEGED") == "1"
         if os.geteuid() != 0:
-            raise LabError("a lab needs root: namespaces, mounts and cgroups are made")
+            raise LabError("a lab needs root, to create namespaces, mounts and cgroups")
         if managers + workers < 1:
-            raise LabError("a lab has at least one host")
+            raise LabError("a lab needs at least one host")
         if run_dir(self.name).exists():
             raise LabError(f"lab {self.name} is already up: script/lab --name {self.name} down")
         plan = [("manager", f"m{n}", n) for n in range(1, managers + 1)]
@@ -176,10 +176,10 @@ class Lab:
             if ping(path):
                 return True
             if not alive(self.host(host).daemon):
-                raise LabError(f"the engine of {host} ended:\n{self.log(host).read_text(errors='replace')[-3000:]}")
+                raise LabError(f"the engine of {host} exited:\n{self.log(host).read_text(errors='replace')[-3000:]}")
             return False
 
-        until(look, timeout_s=timeout_s, what=f"the engine of {host} to answer (log: {self.log(host)})")
+        until(look, timeout_s=timeout_s, what=f"the engine of {host} to respond (log: {self.log(host)})")
 
     # ---- faults ----
 
@@ -187,10 +187,10 @@ class Lab:
         """Send a signal to the host's engine only. After SIGKILL, wait until the process has gone."""
         daemon = self.host(host).daemon
         if daemon is None or not alive(daemon):
-            raise LabError(f"the engine of {host} does not run")
+            raise LabError(f"the engine of {host} is not running")
         os.kill(daemon.pid, number)
         if number == signal.SIGKILL:
-            until(lambda: not alive(daemon), timeout_s=10, what=f"the engine of {host} to end")
+            until(lambda: not alive(daemon), timeout_s=10, what=f"the engine of {host} to exit")
 
     def power_off(self, host: str) -> None:
         """Power loss: engine and containers end at once, links and mounts are gone, the disk stays."""
@@ -231,7 +231,7 @@ class Lab:
         """
         current = self.host(host)
         if alive(current.init) and alive(current.daemon):
-            raise LabError(f"the engine of {host} already runs")
+            raise LabError(f"the engine of {host} is already running")
         if current.role == "registry":
             self._start_registry(current)
             return

@@ -80,7 +80,7 @@ def cuts_between(left: Iterable[str], right: Iterable[str], *, one_way: bool = F
     pairs = [(a, b) for a in left for b in right]
     for a, b in pairs:
         if a == b:
-            raise LabError(f"{a} stands on both sides of the partition")
+            raise LabError(f"{a} is on both sides of the partition")
     cuts = {Cut(a, b) for a, b in pairs}
     if not one_way:
         cuts |= {Cut(b, a) for a, b in pairs}

@@ -41,7 +41,7 @@ def run(name: str, times: int) -> int:
     known = scenarios()
     fits = [name] if name in known else [each for each in known if name in each]
     if len(fits) != 1:
-        raise LabError(f"{len(fits)} scenarios fit {name!r}; script/lab scenario lists them")
+        raise LabError(f"{len(fits)} scenarios match {name!r}; script/lab scenario lists them")
     for number in range(1, times + 1):
         print(f"{fits[0]}: run {number} of {times}", flush=True)
         done = subprocess.run(

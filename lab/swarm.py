@@ -46,9 +46,9 @@ def nodes(lab: Lab, via: str) -> list[dict[str, str]]:
     try:
         answer = ask(lab.socket(via), "GET", "/v1.24/nodes")
     except (OSError, HTTPException) as error:
-        raise LabError(f"{via} does not tell its nodes: {error!r}") from None
+        raise LabError(f"failed to list the nodes on {via}: {error!r}") from None
     if answer.status != 200:
-        raise LabError(f"{via} does not tell its nodes: {answer.message}")
+        raise LabError(f"failed to list the nodes on {via}: {answer.message}")
     return [_row(node) for node in answer.value]
 
 

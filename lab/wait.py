@@ -20,6 +20,6 @@ def until(look: Callable[[], T | None], *, timeout_s: float, what: str, interval
             return found
         now = time.monotonic()
         if now > deadline:
-            raise LabError(f"waited {timeout_s:g} s in vain for {what}")
+            raise LabError(f"timed out after {timeout_s:g} s waiting for {what}")
         # A look that starts programs must not take the CPU from what is waited for.
         time.sleep(max(interval_s, now - asked))

@@ -37,7 +37,7 @@ class ConfigRollout:
         async with self._store.watch([f"{kind}s" for kind in TYPES]) as watch:
             while True:
                 while moved := await self._store.update(Component.MANAGER, _step):
-                    log.info("a service follows to a new version %s", moved)
+                    log.info("switched a service to a new config or secret version %s", moved)
                 await watch.next()
 
 

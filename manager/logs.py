@@ -88,6 +88,6 @@ class ServiceLogs:
             leads = node.manager_status is not None and node.manager_status.raft_id == leader_id
             if leads and node.description is not None and node.description.level < LOGS_LEVEL:
                 raise errors.NotSupported(
-                    f"logs of services: manager {node.description.hostname}, which leads, runs a release without "
-                    "them: upgrade all managers first"
+                    f"service logs: the leader {node.description.hostname} runs a release without them: upgrade all "
+                    "managers first"
                 )

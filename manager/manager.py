@@ -239,7 +239,7 @@ class Manager:
         if self._parts is not None:
             self._parts.link.renewed()
         if self._keys is not None and self._keys.rotate_if_old():
-            log.info("the raft log is sealed with a new key from now on")
+            log.info("rotated the raft log's encryption key")
 
     def reseal(self) -> None:
         """The lock on this manager's files has changed."""
@@ -302,7 +302,7 @@ class Manager:
             try:
                 await self._parts.raft.transfer_leadership()
             except errors.ShoalError as error:
-                log.info("leadership was not handed over reason=%s", error)
+                log.info("failed to transfer leadership reason=%s", error)
 
     async def leave(self) -> None:
         """Take this manager out of Raft, so the others don't wait for it. Raises Conflict, Unavailable."""
@@ -315,7 +315,7 @@ class Manager:
         except RuntimeError:
             bound = 0
         if not bound:
-            raise errors.Unavailable(f"can't listen on {addr}: is the port in use?")
+            raise errors.Unavailable(f"failed to listen on {addr}: is the port in use?")
         await server.start()
 
     # --- composition --------------------------------------------------------------------------------------------
@@ -499,7 +499,7 @@ class Manager:
         question takes the lost Raft id back.
         """
         deadline = asyncio.get_running_loop().time() + JOIN_TIMEOUT_S
-        last: errors.ShoalError = errors.Unavailable("no manager's address is known to join through")
+        last: errors.ShoalError = errors.Unavailable("cannot join: no manager address is known")
         while self._join_addrs:
             for addr in self._join_addrs:
                 connection = self._channel(addr)

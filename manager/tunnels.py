@@ -132,7 +132,7 @@ class Tunnels:
                     await tunnel.called.wait()
             except TimeoutError:
                 raise errors.Unavailable(
-                    f"node {name} does not call: it can't reach {self._addr}, or runs an older release"
+                    f"node {name} did not connect back: it cannot reach {self._addr}, or runs an older release"
                 ) from None
             yield tunnel
 

@@ -239,7 +239,7 @@ async def compute(tab: Tab) -> None:
     await tab.until("document.querySelector('.screen').innerText.includes('42 is it')")
     await tab.type("exit")
     await tab.press("Enter")
-    await tab.until_text("the shell has ended")
+    await tab.until_text("the shell has exited")
 
 
 @contextlib.contextmanager

@@ -87,11 +87,11 @@ class Exchange(Generic[Req, Resp]):
                     await self._stream.write(self._method.encode(request))
                 response = await self._stream.read()
         except TimeoutError:
-            raise NoResponse("the node did not answer in time") from None
+            raise NoResponse("the node did not respond in time") from None
         except grpc.aio.AioRpcError as error:
             raise from_rpc(error) from None
         if response is grpc.aio.EOF:
-            raise Unavailable("the node ended the exchange")
+            raise Unavailable("the node closed the stream")
         return self._method.decode_response(response)
 
     @property

@@ -53,10 +53,10 @@ def from_rpc(error: grpc.aio.AioRpcError) -> errors.ShoalError:
     if error.code() == grpc.StatusCode.CANCELLED:
         return errors.Cancelled("the call was cancelled")
     if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
-        return NoResponse("the node did not answer in time")
+        return NoResponse("the node did not respond in time")
     # Without our own kind, INTERNAL is gRPC's word for a stream broken during a message.
     if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL):
-        return NoResponse(f"the node can't be reached: {error.details()}")
+        return NoResponse(f"the node is unreachable: {error.details()}")
     if error.code() == grpc.StatusCode.UNIMPLEMENTED:
-        return errors.NotSupported("the manager runs a release without this: upgrade all managers first")
+        return errors.NotSupported("the manager's release does not support this request: upgrade all managers first")
     return errors.Internal(f"{error.code()}: {error.details()}")

@@ -63,7 +63,7 @@ def _constraints(task: Task) -> str:
 def _platforms(task: Task) -> str:
     platforms = task.spec.placement.platforms if task.spec.placement is not None else []
     names = sorted({f"{each.os}/{each.architecture}" for each in platforms})
-    return f"the image is for {', '.join(names)}: add such a node, or build it for those there are"
+    return f"the image is for {', '.join(names)}: add such a node, or build it for your nodes' platforms"
 
 
 def _plugins(task: Task) -> str:
@@ -95,31 +95,42 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     # from the scheduler
     (
         "not available for new tasks",
-        _always("docker node ls shows who is down or drained: start it, or docker node update --availability active"),
+        _always(
+            "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
+        ),
     ),
     ("insufficient resources", _reserved),
     ("an older release", _always("upgrade shoald on these nodes")),
-    ("waiting for service", _always("docker service ps of that service tells why its tasks don't run")),
+    ("waiting for service", _always("run docker service ps on that service to see why its tasks are not running")),
     ("are not allowed on", _always("start shoald with --allow-service-options on a node that may run {service}")),
     ("no label with an address", _addresses),
     ("missing plugin", _plugins),
-    ("host-mode port already in use", _always("publish another port, or in mode ingress{or_add_node}")),
+    ("host-mode port already in use", _always("publish another port, or use ingress mode{or_add_node}")),
     ("unsupported platform", _platforms),
-    ("max replicas per node", _always("docker service update --replicas-max-per-node with more{or_add_node}")),
+    (
+        "max replicas per node",
+        _always("raise the limit with docker service update --replicas-max-per-node{or_add_node}"),
+    ),
     ("scheduling constraints not satisfied", _constraints),
     # from the allocator
-    ("no available IPv4 addresses", _always("its subnet is full: make a network with a larger --subnet, and use that")),
-    ("has no subnet", _always("make it anew with a --subnet that is free, or remove networks that nobody uses")),
-    ("no port is left", _always("publish ports of your choice, or remove services that have some")),
+    ("no available IPv4 addresses", _always("the subnet is full: use a new network with a larger --subnet")),
+    ("has no subnet", _always("recreate the network with a free --subnet, or remove unused networks")),
+    ("no port is left", _always("choose the published ports yourself, or remove services with automatic ports")),
     ("no ingress network", _always("docker network create --driver overlay --ingress ingress")),
     # from nodes
     ("No such image", _image),
-    ("no address here for", _always("keep the task to nodes with that address or interface by a constraint")),
-    ("bind source path does not exist", _always("make it on each node that may run the task, or mount a volume")),
-    ("out of memory", _always("docker service update --limit-memory with more {service}")),
-    ("non-zero exit", _always("docker service logs {service} has what it said")),
-    ("unhealthy container", _always("docker inspect of its container shows what the health check said (State.Health)")),
-    ("executable file not found", _always("the image has no such command: see --entrypoint and the arguments")),
-    ("is already allocated", _always("something else on that node has the port: end it, or publish another")),
-    ("address already in use", _always("something else on that node has the port: end it, or publish another")),
+    ("no address here for", _always("add a constraint for nodes with that address or interface")),
+    (
+        "bind source path does not exist",
+        _always("create the path on each node that may run the task, or mount a volume"),
+    ),
+    ("out of memory", _always("raise the limit: docker service update --limit-memory SIZE {service}")),
+    ("non-zero exit", _always("see its output: docker service logs {service}")),
+    (
+        "unhealthy container",
+        _always("see the health check's output in State.Health of docker inspect on its container"),
+    ),
+    ("executable file not found", _always("the image has no such command: check --entrypoint and the arguments")),
+    ("is already allocated", _always("another program on that node uses the port: stop it, or publish another port")),
+    ("address already in use", _always("another program on that node uses the port: stop it, or publish another port")),
 )

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip
 from api.errors import Forbidden, InvalidArgument
 from api.types.network import IPAM, IPAMConfig
 
-NEED_IPV4 = "EnableIPv4: only bridges can be without IPv4"
+NEED_IPV4 = "EnableIPv4: only bridge networks can disable IPv4"
 Interface = IPv4Interface | IPv6Interface
 
 

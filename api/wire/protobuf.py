@@ -73,7 +73,7 @@ def decode(kind: type[M], data: bytes) -> M:
     try:
         return _decode(kind, data)
     except (IndexError, ValueError) as error:
-        raise InvalidArgument(f"no valid {kind.__name__}: {error}") from None
+        raise InvalidArgument(f"invalid {kind.__name__}: {error}") from None
 
 
 def _decode(cls: type[M], data: bytes) -> M:
@@ -92,7 +92,7 @@ def _decode(cls: type[M], data: bytes) -> M:
                 found[name] = value if value >> 63 == 0 else _signed(value)
                 continue
             if at + value > end:
-                raise ValueError("it ends too early")
+                raise ValueError("the message is truncated")
             found[name] = read(data[at : at + value])
             at += value
     except KeyError:
@@ -122,7 +122,7 @@ def _decode_rest(cls: type[M], data: bytes, found: dict[str, Any]) -> None:
 
 def _expected(wanted: int, wire: int, value: Any) -> Any:
     if wire != wanted:
-        raise ValueError("a field has another type")
+        raise ValueError("a field has the wrong wire type")
     return value
 
 
@@ -143,7 +143,7 @@ def _parts(data: bytes) -> Iterator[tuple[int, int, Any]]:
         else:
             raise ValueError(f"wire type {wire}")
         if at + length > end:
-            raise ValueError("it ends too early")
+            raise ValueError("the message is truncated")
         yield tag >> 3, wire, data[at : at + length]
         at += length
 

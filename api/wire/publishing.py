@@ -46,7 +46,7 @@ def check(spec: ServiceSpec) -> None:
         if not name.startswith(PREFIX):
             continue
         if whole(name.removeprefix(PREFIX)) not in ports - {0}:
-            known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a number of its own"
+            known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a fixed number"
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
         wrong = next((word for word in words(value) if not _is_address(word)), None if words(value) else value)
         if wrong is not None:

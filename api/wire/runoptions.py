@@ -28,7 +28,7 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
     """Set the options in `host`. Raises InvalidArgument naming the label."""
     for name, text in wanted(labels).items():
         if name not in _OPTIONS:
-            raise InvalidArgument(f"label {PREFIX}{name} is unknown: there are {', '.join(_OPTIONS)}")
+            raise InvalidArgument(f"label {PREFIX}{name} is unknown: expected one of {', '.join(_OPTIONS)}")
         field, read = _OPTIONS[name]
         try:
             value = read(text)
@@ -82,7 +82,7 @@ def _devices(text: str) -> list[DeviceMapping]:
         if not target.startswith("/"):
             target, rights = source, rights or target
         if not source.startswith("/") or not re.fullmatch("[rwm]{0,3}", rights):
-            raise ValueError("no device: /dev/ttyUSB0, /dev/sda:/dev/xvda, /dev/sda:/dev/xvda:r or nvidia.com/gpu=all")
+            raise ValueError("not a device (examples: /dev/ttyUSB0, /dev/sda:/dev/xvda:r, nvidia.com/gpu=all)")
         found.append(DeviceMapping(path_on_host=source, path_in_container=target, cgroup_permissions=rights or "rwm"))
     return found
 
@@ -90,7 +90,7 @@ def _devices(text: str) -> list[DeviceMapping]:
 def _size(text: str) -> int:
     found = size(text.strip())
     if found is None:
-        raise ValueError("no size: 64m")
+        raise ValueError("not a size (example: 64m)")
     return found
 
 
@@ -106,7 +106,7 @@ def _parse_bool(text: str) -> bool:
 
 def _host(text: str) -> str:
     if text != "host":
-        raise ValueError("not host, the only choice")
+        raise ValueError("not supported: the only value is host")
     return text
 
 

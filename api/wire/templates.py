@@ -109,7 +109,7 @@ def expand(
     except TemplateError as error:
         shown = error.action[:SHOWN_MAX].encode(errors="replace").decode()  # may have bytes other than text
         why = f"something at character {error.start + 1}" if hidden else f"{{{{{shown}}}}}"
-        raise InvalidArgument(f"{what}: {why} can't be filled in: {error.reason}") from None
+        raise InvalidArgument(f"{what}: {why} cannot be expanded: {error.reason}") from None
 
 
 def _lookup(name: str, function: Lookup) -> Lookup:
@@ -124,5 +124,5 @@ def _lookup(name: str, function: Lookup) -> Lookup:
 
 def _join(separator: str, *texts: str) -> str:
     if not all(isinstance(text, str) for text in (separator, *texts)):
-        raise Failed("join takes texts")
+        raise Failed("join needs strings")
     return separator.join(texts)

@@ -20,16 +20,16 @@ def _same(first: object, *others: object) -> bool:
         raise Failed("eq needs two values")
     for other in others:
         if isinstance(first, Mapping | list) or isinstance(other, Mapping | list):
-            raise Failed("only texts, numbers and truths can be compared")
+            raise Failed("only strings, numbers and booleans can be compared")
         if first is not None and other is not None and kind(first) != kind(other):
-            raise Failed("a text, a number and a truth can't be compared with each other")
+            raise Failed("incompatible types for comparison")
     return first in others
 
 
 def _ordered(compare: Callable[[Any, Any], bool]) -> Function:
     def function(first: object, second: object) -> bool:
         if kind(first) not in ("string", "int") or kind(first) != kind(second):
-            raise Failed("only two texts or two numbers have an order")
+            raise Failed("only two strings or two numbers can be ordered")
         return compare(first, second)
 
     return function
@@ -44,14 +44,14 @@ def _len(value: object) -> int:
         return len(_bytes(value))
     if isinstance(value, Sequence | Mapping) and not isinstance(value, Record):
         return len(value)
-    raise Failed("only texts, lists and maps have a length")
+    raise Failed("only strings, lists and maps have a length")
 
 
 def _index(value: object, *keys: object) -> object:
     for key in keys:
         if isinstance(value, Mapping) and not isinstance(value, Record):
             if not isinstance(key, str):
-                raise Failed("the keys of a map are texts")
+                raise Failed("map keys must be strings")
             value = value.get(key, "")
         elif isinstance(value, Sequence) and isinstance(key, int):
             entries: Sequence[object] = _bytes(value) if isinstance(value, str) else value
@@ -59,13 +59,13 @@ def _index(value: object, *keys: object) -> object:
                 raise Failed("index out of range")
             value = entries[key]
         else:
-            raise Failed("such a value has no entries, or not of such names")
+            raise Failed("cannot index this value with this key")
     return value
 
 
 def _slice(value: object, *digits: object) -> object:
     if not isinstance(value, Sequence) or len(digits) > 2:
-        raise Failed("slice needs a text or a list, and up to two numbers")
+        raise Failed("slice needs a string or a list, and up to two numbers")
     entries = _bytes(value) if isinstance(value, str) else value
     bounds: list[object] = [*digits, *(0, len(entries))[len(digits) :]]
     begin, end = bounds
@@ -88,7 +88,7 @@ def _escaped(table: Mapping[str, str]) -> Function:
 
 def _printf(template: object, *values: object) -> str:
     if not isinstance(template, str):
-        raise Failed("printf begins with a text")
+        raise Failed("printf needs a format string")
     return formatted(template, values)
 
 

@@ -55,10 +55,10 @@ class _Run:
 
     def template(self, name: str, data: object) -> None:
         if name not in self._templates:
-            raise Failed("there is no such template")
+            raise Failed("no such template")
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise Failed(f"more than {DEPTH_MAX} templates inside each other")
+            raise Failed(f"more than {DEPTH_MAX} nested templates")
         variables, self._variables = self._variables, [("$", data)]
         self._nodes(self._templates[name], data)
         self._variables = variables
@@ -137,7 +137,7 @@ class _Run:
                 return self._lazy(first.name, rest, dot, last)
             return self._call(self._functions[first.name], [self._value(each, dot) for each in rest] + last)
         if first == tree.Constant(None):
-            raise Failed("nil is no value of its own")
+            raise Failed("nil is not a command")
         value = self._value(first, dot, called=True)
         if callable(value):
             return self._call(value, [self._value(each, dot) for each in rest] + last)
@@ -207,7 +207,7 @@ class _Run:
     def _spend(self, text: str) -> None:
         self._capacity -= len(text)
         if self._capacity < 0:
-            raise Failed(f"larger than {OUTPUT_MAX} characters, with all that functions read")
+            raise Failed(f"larger than {OUTPUT_MAX} characters, including the input of functions")
 
     def _write(self, text: str) -> None:
         self._spend(text)

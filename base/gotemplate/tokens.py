@@ -123,5 +123,5 @@ def number(text: str) -> int:
     except ValueError:
         raise Failed("not a whole number") from None
     if not -(2**63) <= found < 2**63:
-        raise Failed("too large a number")
+        raise Failed("number too large")
     return found

@@ -172,7 +172,7 @@ class _Parser:
         pipe = None
         if word == "define":
             if self._depth:
-                raise Failed("define stands outside of all blocks")
+                raise Failed("define must be at the top level")
             line.must_end()
         else:
             pipe = self._whole(line)
@@ -188,14 +188,14 @@ class _Parser:
 
     def _closed(self, action: Action, closing: Action | None) -> None:
         if closing is None:
-            raise action.error("there is no end for it")
+            raise action.error("missing {{end}}")
         if len(closing.tokens) > 1 or closing.tokens[0].text != "end":
-            raise closing.error("end is expected here")
+            raise closing.error("expected {{end}}")
 
     def _deeper(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise Failed(f"more than {DEPTH_MAX} blocks inside each other")
+            raise Failed(f"more than {DEPTH_MAX} nested blocks")
 
     # --- inside an action -------------------------------------------------------------------------------------------
 
@@ -269,12 +269,12 @@ class _Parser:
         if word in constants:
             return Constant(constants[word])
         if word not in self._functions:
-            raise Failed("there is no such function")
+            raise Failed("function not defined")
         return Function(word)
 
     def _known(self, name: str) -> None:
         if name not in self._variables:
-            raise Failed("there is no such variable")
+            raise Failed("undefined variable")
 
 
 class _Line:
@@ -308,7 +308,7 @@ class _Line:
 
     def must_end(self) -> None:
         if self.kind:
-            raise Failed("something is left at the end")
+            raise Failed("unexpected text at the end of the action")
 
     def assigned(self, names_max: int) -> tuple[list[str], str]:
         """The variables that begin an assignment, and its sign; nothing, and no step, where there is none."""

@@ -45,13 +45,13 @@ class Channel:
         except asyncio.IncompleteReadError:
             raise ConnectionResetError("the other side hung up") from None
         except msgspec.MsgspecError as error:
-            raise ConnectionResetError(f"a message can't be read: {error}") from None
+            raise ConnectionResetError(f"failed to decode a message: {error}") from None
 
     async def receive_any(self) -> bytes | str:
         """The next message, if it is text or bytes. Raises ConnectionError."""
         found = await self.receive(cast(type[Any], Any))
         if not isinstance(found, bytes | str):
-            raise ConnectionResetError("a message of another kind")
+            raise ConnectionResetError("unexpected message type")
         return found
 
     async def ended(self) -> None:

@@ -26,7 +26,7 @@ COMMANDS = {
     "run": Command("run a one-off command with a service's image, secrets and networks", "oneoff.command:main"),
     "debug": Command("repair overlay networks, rotate their keys, or preview rebalancing", "debug:main"),
     "plan": Command("preview what `docker stack deploy` would change", "plan:main"),
-    "status": Command("show rollouts, canaries, schedules, home nodes, scaling, and why tasks wait", "status:main"),
+    "status": Command("show rollouts, canaries, schedules, home nodes, autoscaling and waiting tasks", "status:main"),
     "promote": Command("update all tasks of a service to the spec of its canary", "status:promote"),
     "http": Command("show and configure the HTTP proxy and its certificates", "httpproxy:main"),
     "volume": Command("list, move, back up and restore volumes; fail over to a standby copy", "volume:main"),

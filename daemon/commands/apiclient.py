@@ -16,7 +16,7 @@ def socket_of(host: str) -> Path:
     """The path in a `-H` value. Raises InvalidArgument for anything but a unix socket."""
     kind, path, _ = split_host(host)
     if kind != "unix":
-        raise InvalidArgument(f"{host}: only a unix socket can be asked")
+        raise InvalidArgument(f"{host}: this command supports only unix sockets")
     return Path(path)
 
 
@@ -29,7 +29,7 @@ def request(socket: Path, method: str, path: str, body: object = None, timeout_s
         response = connection.getresponse()
         content = response.read()
     except (OSError, http.client.HTTPException) as error:
-        raise Unavailable(f"no daemon answers at {socket}: {error}") from None
+        raise Unavailable(f"cannot connect to shoald at {socket}: {error}") from None
     finally:
         connection.close()
     if response.status == http.client.OK:

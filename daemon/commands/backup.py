@@ -52,8 +52,8 @@ MAGIC = b"SHOALBK1"
 SALT_BYTES, NONCE_BYTES = 16, 12
 SECRET_BYTES_MIN = 8
 BARRIER_S = 15.0
-LOCKED = "{} is of a swarm with autolock: name a file with its unlock key (--unlock-key-file)"
-WRONG_UNLOCK_KEY = "the unlock key does not open {}: it is another one, or was changed just now"
+LOCKED = "{} is protected by autolock: pass the unlock key with --unlock-key-file"
+WRONG_UNLOCK_KEY = "the unlock key does not open {}: it is the wrong key, or has just been rotated"
 FILES = (
     LOG_FILE,
     "state.json",
@@ -151,9 +151,9 @@ def ask(host: str, address: str) -> dict[str, Any]:
             response = connection.getresponse()
             body = response.read()
         except OSError as error:
-            raise Unavailable(f"shoald does not answer at {host}: {error}") from None
+            raise Unavailable(f"cannot connect to shoald at {host}: {error}") from None
     if response.status != 200:
-        raise Unavailable(f"shoald can't be backed up now: {body.decode(errors='replace').strip()}")
+        raise Unavailable(f"cannot back up this manager now: {body.decode(errors='replace').strip()}")
     found: dict[str, Any] = msgspec.json.decode(body)
     return found
 
@@ -166,7 +166,7 @@ def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> 
     """
     state_dir = data_root / "swarm"
     if not (state_dir / LOG_FILE).exists() or read_state(state_dir) is None:
-        raise NotFound(f"there is no manager's state below {data_root}")
+        raise NotFound(f"found no manager state in {data_root}")
     with tempfile.TemporaryDirectory(prefix="shoal-backup-") as temporary:  # mode 0700
         copy = Path(temporary)
         (copy / CERTIFICATES).mkdir(mode=0o700)
@@ -190,10 +190,10 @@ def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> 
             file.flush()
             os.fsync(descriptor)
         if read(part, secret) != backup:
-            raise Unavailable(f"{target} did not read back as it was written")
+            raise Unavailable(f"{target} failed verification after writing")
         part.rename(target)
     except OSError as error:
-        raise Unavailable(f"the backup can't be written: {error}") from None
+        raise Unavailable(f"failed to write the backup: {error}") from None
     finally:
         part.unlink(missing_ok=True)
     return backup
@@ -218,7 +218,7 @@ def _checked(copy: Path, sealer: KeySealer) -> Backup:
     try:
         identity = IdentityStore(copy / CERTIFICATES, sealer).load()
     except ValueError as error:
-        raise Unavailable(f"the node's certificate is just being renewed, try again: {error}") from None
+        raise Unavailable(f"the node's certificate is being renewed, try again: {error}") from None
     assert identity is not None, "its files were copied"
     return Backup(
         created=time.time_ns(),
@@ -246,7 +246,7 @@ def restore(
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Conflict(f"shoald runs on {data_root}: stop it first") from None
+            raise Conflict(f"shoald is running on {data_root}: stop it first") from None
         _put_in_place(data_root, source, backup, advertise_addr, unlock_key, force)
     return backup
 
@@ -257,7 +257,8 @@ def _put_in_place(
     state_dir, fresh = data_root / "swarm", data_root / "swarm.restored"
     if is_member(state_dir):
         raise Conflict(
-            f"{state_dir} is a node's state already: leave that swarm first, move it away, or name another --data-root"
+            f"{state_dir} already has swarm state: leave that swarm, move the directory away, or use another "
+            "--data-root"
         )
     shutil.rmtree(fresh, ignore_errors=True)
     try:
@@ -340,7 +341,7 @@ def read(path: Path, secret: bytes) -> Backup:
         raise InvalidArgument(f"{error}") from None
     head = sealed[: len(MAGIC) + SALT_BYTES + NONCE_BYTES]
     if not head.startswith(MAGIC):
-        raise InvalidArgument(f"{path} is not a backup of shoald")
+        raise InvalidArgument(f"{path} is not a shoald backup")
     salt, nonce = head[len(MAGIC) : -NONCE_BYTES], head[-NONCE_BYTES:]
     try:
         data = AESGCM(_key(secret, salt)).decrypt(nonce, sealed[len(head) :], head)

@@ -49,7 +49,7 @@ def end_containers(config: Config) -> None:
     except OSError:
         if containers_run(config):
             raise Conflict(
-                "containers are running, and shoald is not: start it with shoald install, and try again"
+                "containers are running, but shoald is not: start it with shoald install, and try again"
             ) from None
         return
     if about["Swarm"]["LocalNodeState"] != "inactive":

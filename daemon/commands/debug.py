@@ -34,7 +34,7 @@ def ask(host: str, question: str, method: str = "POST", body: bytes | None = Non
     answers)."""
     kind, path, _ = split_host(host)
     if kind != "unix":
-        raise InvalidArgument(f"{host}: only a unix socket can be asked")
+        raise InvalidArgument(f"{host}: this command supports only unix sockets")
     connection = UnixConnection(path)
     try:
         headers = {"Content-Type": "application/json"} if body is not None else {}
@@ -42,7 +42,7 @@ def ask(host: str, question: str, method: str = "POST", body: bytes | None = Non
         response = connection.getresponse()
         said = response.read()
     except OSError as error:
-        raise Unavailable(f"no daemon answers at {host}: {error}") from None
+        raise Unavailable(f"cannot connect to shoald at {host}: {error}") from None
     finally:
         connection.close()
     if response.status != 200:

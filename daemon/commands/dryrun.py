@@ -90,7 +90,7 @@ class DryRun:
             response = connection.getresponse()
             body = response.read()
         except OSError as error:
-            _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": f"no daemon answers: {error}"})
+            _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": f"cannot connect to shoald: {error}"})
             return
         finally:
             connection.close()
@@ -114,7 +114,7 @@ class DryRun:
             _reply(
                 handler,
                 HTTPStatus.NOT_IMPLEMENTED,
-                {"message": f"this is a rehearsal: {handler.path} is not part of it"},
+                {"message": f"{handler.path} is not supported in a dry run"},
             )
             return
         verb = "remove" if handler.command == "DELETE" else "create" if match[3] == "create" else "update"

@@ -41,7 +41,8 @@ def main(words: Sequence[str]) -> str:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="shoald http",
-        description="The HTTP proxy for services with the label shoal.http.host. Run it on a manager.",
+        description="Show or configure the HTTP proxy for services with the label shoal.http.host. Run it on a "
+        "manager.",
     )
     parser.add_argument(
         "action",

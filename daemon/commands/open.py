@@ -40,7 +40,7 @@ def main(words: Sequence[str]) -> str:
     given = parser.parse_args(list(words))
     kind, path, _ = split_host(given.host)
     if kind != "unix":
-        raise InvalidArgument(f"{given.host}: only a unix socket can be shown")
+        raise InvalidArgument(f"{given.host}: this command supports only unix sockets")
     user = os.environ.get("SUDO_USER") or getpass.getuser()
     if given.key:
         found = _ask(path, "POST", "/ui/keys", {"User": user})
@@ -50,7 +50,7 @@ def main(words: Sequence[str]) -> str:
     try:
         listener = socket.create_server((ADDRESS, given.port))
     except (OSError, OverflowError) as error:
-        raise Conflict(f"can't listen on {ADDRESS}:{given.port}: {error}") from None
+        raise Conflict(f"failed to listen on {ADDRESS}:{given.port}: {error}") from None
     asyncio.run(_serve(path, listener, user, read_only=given.read_only))
     return ""
 
@@ -69,7 +69,7 @@ def _ask(path: str, method: str, address: str, body: dict[str, str] | None = Non
         response = connection.getresponse()
         found: dict[str, str] = msgspec.json.decode(response.read())
     except OSError as error:
-        raise Unavailable(f"no daemon answers at unix://{path}: {error}") from None
+        raise Unavailable(f"cannot connect to shoald at unix://{path}: {error}") from None
     finally:
         connection.close()
     if response.status >= 400:
@@ -94,7 +94,7 @@ async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bo
         address = f"http://{ADDRESS}:{listener.getsockname()[1]}/"
         sys.stdout.write(f"{link(address, backend.sessions.new_key(user))}\n")
         sys.stdout.flush()
-        sys.stderr.write("This link opens the page once. Ctrl-C ends it.\n")
+        sys.stderr.write("This login link works once. Press Ctrl-C to stop the web UI.\n")
         await stop.wait()
     finally:
         await page.close()

@@ -100,7 +100,7 @@ def lines(changes: Sequence[Change], results: Sequence[PlannedResult]) -> Iterat
         elif result.before is not None and result.after is not None:
             yield from compared(result.before, result.after, result.effect)
         elif result.labels_change:
-            yield f"{what} would get other labels"
+            yield f"{what} would get new labels"
         yield from (f"warning: {what}: {warning}" for warning in result.warnings)
 
 

@@ -16,14 +16,14 @@ def main(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises InvalidArgument in the daemon's words, Unavailable without a response."""
     parser = argparse.ArgumentParser(
         prog="shoald recover",
-        description="List rebuilt records, and containers that no record names. "
-        "Such containers run on, and their files stay, until --remove.",
+        description="List rebuilt databases, and containers that have no record. Such containers keep running, and "
+        "keep their files, until you remove them.",
     )
-    parser.add_argument("--remove", nargs="+", metavar="ID", help="end and remove these unknown containers")
+    parser.add_argument("--remove", nargs="+", metavar="ID", help="stop and remove these unknown containers")
     parser.add_argument(
         "--remove-all",
         action="store_true",
-        help="remove all of them; the next start also removes images, layers and volumes' mounts that nothing names",
+        help="remove all of them; the next start also removes unreferenced images, layers and volume mounts",
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse_args(list(words))
@@ -44,11 +44,11 @@ def describe(losses: Losses) -> Iterator[str]:
         rest = "" if each.whole else "; something may be missing"
         yield f"{each.file} was {each.reason} at {each.at} and rebuilt with {each.found} records{rest}{kept}"
     for unknown in losses.unknown:
-        state = "runs" if unknown.running else "does not run"
-        yield f"container {unknown.id} is in no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
+        state = "running" if unknown.running else "not running"
+        yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
     if losses.unknown:
         yield "Remove them with: shoald recover --remove ID, or --remove-all"
     elif all(each.whole for each in losses.rebuilt):
-        yield "Nothing is missing, and nothing is unknown."
+        yield "No missing records or unknown containers."
     else:
-        yield "No container is unknown. If nothing is missed: shoald recover --remove-all"
+        yield "No unknown containers. If nothing is missing, run shoald recover --remove-all"

@@ -23,6 +23,6 @@ def main(words: Sequence[str]) -> str:
     question = "rotate-root-ca" if given.command == "rotate" else "root-ca"
     status = msgspec.json.decode(ask(given.host, question), type=RootCaStatus)
     if not status.rotating:
-        return f"root {status.digest}; no rotation is under way"
-    waiting = ", ".join(status.waiting_for) or "nobody: it ends now"
+        return f"root {status.digest}; no rotation is in progress"
+    waiting = ", ".join(status.waiting_for) or "none, so the rotation is finishing"
     return f"root {status.digest} is being replaced; nodes without a new certificate: {waiting}"

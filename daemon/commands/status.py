@@ -25,10 +25,11 @@ def main(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises as `apiclient.request`."""
     parser = argparse.ArgumentParser(
         prog="shoald status",
-        description="Rollouts, canaries, schedules, home nodes, scaling, and why tasks wait. Run it on a manager.",
+        description="Show rollouts, canaries, schedules, home nodes, autoscaling and waiting tasks. Run it on a "
+        "manager.",
     )
     parser.add_argument("service", nargs="?", help="name or ID; without it, a table of all services")
-    parser.add_argument("--json", action="store_true", help="a list of objects, one for each service")
+    parser.add_argument("--json", action="store_true", help="print JSON, with one object per service")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
     given = parser.parse_args(list(words))
     query = "" if given.service is None else f"?service={_quoted(given.service)}"
@@ -137,7 +138,7 @@ def _canary(report: ServiceReport) -> Iterator[str]:
     if not canary.waiting:
         yield f"{canary.image} is promoted; the next update stops after {canary.count} of the tasks"
         return
-    yield f"{canary.image} waits for its promotion; {canary.running_tasks} of {canary.count} canary tasks running"
+    yield f"{canary.image} is waiting for promotion; {canary.running_tasks} of {canary.count} canary tasks running"
     yield f"promoted: {canary.promoted_image}"
     yield f"next: shoald promote {report.name}, or docker service rollback {report.name}"
 

@@ -34,7 +34,7 @@ def main(words: Sequence[str]) -> str:
     try:
         return run(given)
     except KeyboardInterrupt:
-        raise Unavailable("interrupted; shoald volume ls shows what goes on in the background") from None
+        raise Unavailable("interrupted; shoald volume ls shows what continues in the background") from None
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -57,7 +57,7 @@ def _parser() -> argparse.ArgumentParser:
     failover = command("failover", _failover, "start a service from its standby copy")
     for each in (move, failover):
         each.add_argument("service", help="name or ID")
-        each.add_argument("--dry-run", action="store_true", help="only say what would happen")
+        each.add_argument("--dry-run", action="store_true", help="only show what would happen")
     move.add_argument("node", nargs="?", default="", help="the target; by default the best node")
     failover.add_argument("--force", action="store_true", help="also if the node with the current copy is up")
     backup = command("backup", _backup, "make a backup now")
@@ -69,7 +69,7 @@ def _parser() -> argparse.ArgumentParser:
         each.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
         each.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
         each.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
-        each.add_argument("--node", default="", help="where to do it; by default the node with the service's volumes")
+        each.add_argument("--node", default="", help="the node to use; by default the node with the service's volumes")
         each.set_defaults(volume=[], keep="", snapshot="", to="", replace=False)
     for each in (backup, restore):
         each.add_argument("--volume", action="append", help="only this volume; can be repeated")
@@ -83,7 +83,7 @@ def _parser() -> argparse.ArgumentParser:
     for each in (move, failover, backup, backups, restore):
         each.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
     for each in (move, failover, backup):
-        each.add_argument("-d", "--detach", action="store_true", help="do not wait for the end")
+        each.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
     return parser
 
 

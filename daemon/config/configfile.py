@@ -49,7 +49,7 @@ def read(path: Path, *, required: bool, refusals: ConfigErrors) -> dict[str, Any
         position = f"line {error.lineno}, column {error.colno}"
         raise InvalidArgument(f"unable to configure the daemon with file {path}: {position}: {error.msg}") from None
     except RecursionError:
-        raise InvalidArgument(f"unable to configure the daemon with file {path}: it is nested too deep") from None
+        raise InvalidArgument(f"unable to configure the daemon with file {path}: it is nested too deeply") from None
     if not isinstance(settings, dict):
         raise InvalidArgument(f"unable to configure the daemon with file {path}: it has to be one JSON object")
     return _checked(path, _flat(path, settings), refusals)

@@ -264,36 +264,36 @@ class Nri(Foreign, frozen=True):
             raise InvalidArgument(f"{self.key}: cannot be enabled: {self.why}")
 
 
-_OWN_RUNTIME = "containers are run without containerd"
-_FIREWALL = "published ports and the isolation of networks are rules of the host's firewall"
-_REALTIME = "real-time scheduling is set for single containers"
+_OWN_RUNTIME = "Shoal does not use containerd"
+_FIREWALL = "published ports and network isolation need firewall rules"
+_REALTIME = "set real-time scheduling for each container"
 FOREIGN: tuple[Foreign, ...] = (
-    Foreign("storage-driver", "layers are always joined by overlayfs", harmless=("", "overlay2", "overlay")),
+    Foreign("storage-driver", "Shoal always uses overlayfs", harmless=("", "overlay2", "overlay")),
     Foreign("storage-opts", "overlayfs is used without options", "list", "storage-opt", harmless=([],)),
     Foreign("live-restore", "containers always outlive the daemon", "switch"),
     Foreign("containerd", _OWN_RUNTIME),
     Foreign("containerd-namespace", _OWN_RUNTIME),
     Foreign("containerd-plugin-namespace", _OWN_RUNTIME, flag="containerd-plugins-namespace"),
     Foreign("cri-containerd", _OWN_RUNTIME, "switch"),
-    Foreign("init-path", "--init uses an init of Shoal's own"),
-    Foreign("userland-proxy-path", "userland-proxy is a program of Shoal's own"),
+    Foreign("init-path", "--init uses docker-init or tini-static from the PATH"),
+    Foreign("userland-proxy-path", "Shoal has a built-in userland proxy"),
     Foreign("iptables", _FIREWALL, "switch", harmless=(True,)),
     Foreign("ip6tables", _FIREWALL, "switch", harmless=(True,)),
-    Foreign("allow-direct-routing", "other hosts reach published ports alone", "switch", harmless=(False,)),
-    Foreign("ip-forward", "containers reach other hosts by it", "switch", harmless=(True,)),
-    Foreign("experimental", "there is nothing experimental to turn on", "switch"),
-    Foreign("features", "what Shoal has is always on", "object", "feature"),
+    Foreign("allow-direct-routing", "other hosts can reach only published ports", "switch", harmless=(False,)),
+    Foreign("ip-forward", "containers need IP forwarding to reach other hosts", "switch", harmless=(True,)),
+    Foreign("experimental", "Shoal has no experimental features", "switch"),
+    Foreign("features", "Shoal has no feature flags", "object", "feature"),
     Builder("builder", "only its gc section has an effect", "object"),
-    Foreign("raw-logs", "log lines have full times and no colours", "switch"),
-    Foreign("network-control-plane-mtu", "managers and nodes talk by TCP", "number"),
-    Foreign("network-diagnostic-port", "shoald debug network-check tells what it would", "number"),
+    Foreign("raw-logs", "logs always have full timestamps and no colors", "switch"),
+    Foreign("network-control-plane-mtu", "the control plane uses TCP", "number"),
+    Foreign("network-diagnostic-port", "use shoald debug network-check", "number"),
     Foreign("swarm-raft-heartbeat-tick", "docker swarm update sets it for the whole swarm", "number"),
     Foreign("swarm-raft-election-tick", "docker swarm update sets it for the whole swarm", "number"),
-    Foreign("allow-nondistributable-artifacts", "layers that may not be pushed are not", "list", harmless=([],)),
+    Foreign("allow-nondistributable-artifacts", "non-distributable layers are never pushed", "list", harmless=([],)),
     Foreign("cpu-rt-period", _REALTIME, "number", harmless=(0,)),
     Foreign("cpu-rt-runtime", _REALTIME, "number", harmless=(0,)),
     Foreign("min-api-version", "all API versions from 1.24 on are served"),
-    Foreign("firewall-backend", "the firewall rules are always those of nftables"),
+    Foreign("firewall-backend", "Shoal always uses nftables"),
     Foreign("bridge-accept-fwmark", "other hosts reach only published ports", harmless=("",)),
     Nri("nri-opts", "NRI plugins are not supported", "object"),
     Foreign("rootless", "shoald needs root", "switch", harmless=(False,)),

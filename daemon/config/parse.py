@@ -121,7 +121,7 @@ def _network_options(given: Any) -> dict[str, dict[str, str]]:
     else:
         for driver, options in given.items():
             if not isinstance(options, dict) or not all(isinstance(each, str) for each in options.values()):
-                raise InvalidArgument(f"{key}: {driver}: must be an object of texts")
+                raise InvalidArgument(f"{key}: {driver}: must be an object with string values")
             found[driver] = options
     if others := sorted(found.keys() - {"bridge", "macvlan"}):
         raise InvalidArgument(f"{key}: {', '.join(others)}: only bridge and macvlan networks take default options")
@@ -180,7 +180,7 @@ _RUNC_SHIM = "io.containerd.runc.v2"
 
 def runtime_command(name: str, value: Any) -> tuple[str, ...]:
     if not re.fullmatch(r"[a-zA-Z0-9][\w.-]{0,31}", name, re.ASCII) or name in OWN_RUNTIMES:
-        raise InvalidArgument(f"runtimes: {name!r} can't be a runtime's name")
+        raise InvalidArgument(f"runtimes: {name!r} is not a valid runtime name")
     if isinstance(value, dict) and value.get("runtimeType") == _RUNC_SHIM and isinstance(value.get("options"), dict):
         value = {"path": value["options"].get("BinaryName")}
     if not isinstance(value, dict) or not isinstance(value.get("path"), str) or not value["path"]:

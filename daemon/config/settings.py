@@ -262,7 +262,7 @@ def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:
         return
     with refusals.gathered():
         if "runtime" in settings:
-            raise InvalidArgument("default-runtime: given together with runtime, which says the same")
+            raise InvalidArgument("default-runtime: conflicts with runtime; set only one")
         if name not in (*given, "runc", "crun"):
             raise InvalidArgument(f"default-runtime: {name!r} is not among the runtimes")
         program, *arguments = known.get(name, (name,))

@@ -65,7 +65,7 @@ class Metrics:
         self._actions["start"] = engine.containers.starts  # includes starts of tasks and by restart policies
         self._requests = Histogram(
             "shoal_http_request_duration_seconds",
-            "The number of seconds until a request of the API was answered",
+            "API request latency in seconds",
             ("method", "route"),
             registry=self._registry,
         )
@@ -139,7 +139,7 @@ class Metrics:
         yield CounterMetricFamily(
             "engine_daemon_health_checks_failed", "The total number of failed health checks", value=checks.failed
         )
-        yield histogram("shoal_build_duration_seconds", "The number of seconds that builds took", builds)
+        yield histogram("shoal_build_duration_seconds", "Build duration in seconds", builds)
         for what, durations in (("pulls", pulls), ("builds", builds), ("starts", self._engine.containers.starts)):
             yield CounterMetricFamily(f"shoal_{what}_failed", f"The number of {what} that failed", durations.failed)
 
@@ -221,7 +221,7 @@ def engine_metrics(info: SystemInfo) -> Iterator[Metric]:
 def event_metrics(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
     """Pure."""
     yield CounterMetricFamily("engine_daemon_events", "The number of events logged", value=events.total())
-    each = CounterMetricFamily("shoal_events", "The number of events by what they tell", labels=["type", "action"])
+    each = CounterMetricFamily("shoal_events", "The number of events by type and action", labels=["type", "action"])
     for (kind, action), count in sorted(events.items()):
         each.add_metric([kind, action], count)
     yield each

@@ -31,7 +31,7 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
                 finally:
                     line.close()
             except OSError as error:
-                raise Unavailable(f"the daemon does not answer: {error}") from None
+                raise Unavailable(f"the daemon does not respond: {error}") from None
             return web.Response(body=text, headers={"Content-Type": TYPE})
 
         app = App([Route("GET", "/metrics", respond)], server_name="Shoal", names=given["names"])

@@ -33,16 +33,18 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     )
     yield GaugeMetricFamily(
         "shoal_network_index_lag",
-        "How many entries of the managers' log this node's networks are behind what it was told",
+        "Raft entries that this node has received but not yet applied to its networks",
         value=network_lag,
     )
     if (clock := swarm.clock()) is not None:
         yield GaugeMetricFamily(
-            "shoal_clock_ahead_seconds", "By how much this host's clock is ahead of the leader's", value=clock.ahead_s
+            "shoal_clock_ahead_seconds",
+            "Offset of this host's clock from the leader's, in seconds",
+            value=clock.ahead_s,
         )
         yield GaugeMetricFamily(
             "shoal_manager_round_trip_seconds",
-            "What the last heartbeat took to the leader and back",
+            "Round-trip time of the last heartbeat to the leader",
             value=clock.round_trip_s,
         )
     try:
@@ -62,7 +64,7 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
         yield from volume_metrics(manager.store.view())
     yield GaugeMetricFamily(
         "shoal_store_index",
-        "The index of the log up to which this manager's store stands",
+        "The Raft index of this manager's store",
         value=manager.store.view().index,
     )
     yield from _objects(manager)
@@ -71,25 +73,23 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
 def _raft(manager: Manager, raft: Status) -> Iterator[Metric]:
     metrics = manager.raft.metrics
     for name, help_, value in (
-        ("term", "The present term of Raft", raft.term),
-        ("commit_index", "The last entry of the log that a majority has", raft.commit),
-        ("applied_index", "The last entry of the log that this manager has applied", raft.applied),
+        ("term", "The current Raft term", raft.term),
+        ("commit_index", "The index of the last committed Raft entry", raft.commit),
+        ("applied_index", "The index of the last Raft entry that this manager has applied", raft.applied),
     ):
         yield GaugeMetricFamily(f"shoal_raft_{name}", help_, value=value)
-    yield CounterMetricFamily("shoal_raft_proposals", "Entries that this manager proposed", value=metrics.proposals)
-    yield CounterMetricFamily(
-        "shoal_raft_leader_changes", "How often another manager was found to lead", value=metrics.leaders
-    )
+    yield CounterMetricFamily("shoal_raft_proposals", "Raft entries proposed by this manager", value=metrics.proposals)
+    yield CounterMetricFamily("shoal_raft_leader_changes", "Leader changes seen by this manager", value=metrics.leaders)
     yield histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", metrics.commits)
     yield histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", metrics.snapshots)
 
 
 def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
     yield GaugeMetricFamily(
-        "shoal_dispatcher_sessions", "Nodes that this manager gives their tasks", value=dispatcher.sessions()
+        "shoal_dispatcher_sessions", "Nodes with a dispatcher session on this manager", value=dispatcher.sessions()
     )
     yield CounterMetricFamily(
-        "shoal_dispatcher_assignments", "Messages that told a node of its tasks", value=dispatcher.metrics.assignments
+        "shoal_dispatcher_assignments", "Assignment messages sent to nodes", value=dispatcher.metrics.assignments
     )
     yield histogram(
         "swarm_dispatcher_scheduling_delay_seconds",
@@ -101,10 +101,12 @@ def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
 def _usages(manager: Manager) -> Iterator[Metric]:
     """Of all nodes, on the leader alone: the others get no reports."""
     labels = ["node_id", "node"]
-    cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "What of a node's processors is used, from 0 to 1", labels=labels)
-    memory = GaugeMetricFamily("shoal_node_memory_used_bytes", "Memory that a node's programs use", labels=labels)
-    disk = GaugeMetricFamily("shoal_node_disk_used_bytes", "What of the disk with its data a node uses", labels=labels)
-    size = GaugeMetricFamily("shoal_node_disk_size_bytes", "The size of that disk", labels=labels)
+    cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "CPU usage of a node, from 0 to 1", labels=labels)
+    memory = GaugeMetricFamily("shoal_node_memory_used_bytes", "Used memory of a node", labels=labels)
+    disk = GaugeMetricFamily(
+        "shoal_node_disk_used_bytes", "Used space on the disk with a node's data root", labels=labels
+    )
+    size = GaugeMetricFamily("shoal_node_disk_size_bytes", "Size of the disk with a node's data root", labels=labels)
     view = manager.store.view()
     for node_id, usage in manager.dispatcher.usages().items():
         node = view.get(Node, node_id)
@@ -119,7 +121,7 @@ def _usages(manager: Manager) -> Iterator[Metric]:
 
 def _problems(manager: Manager) -> Metric:
     found = GaugeMetricFamily(
-        "shoal_trouble", "How many things are wrong, by what they are about", labels=["about", "kind", "name"]
+        "shoal_trouble", "The number of current problems, by area and object", labels=["about", "kind", "name"]
     )
     for labels, count in Counter((each.about, each.kind, each.name) for each in manager.problems()).items():
         found.add_metric(labels, count)
@@ -141,7 +143,7 @@ def _objects(manager: Manager) -> Iterator[Metric]:
     yield tasks
     pending = view.tasks_in_state(TaskState.PENDING)
     waiting = sum(task.desired_state <= TaskState.RUNNING and bool(task.status.err) for task in pending)
-    yield GaugeMetricFamily("shoal_tasks_without_a_node", "Tasks that no node takes now", value=waiting)
+    yield GaugeMetricFamily("shoal_tasks_without_a_node", "The number of unschedulable tasks", value=waiting)
     for name, count in (
         ("services", len(view.all(Service))),
         ("networks", len(view.all(SwarmNetwork))),

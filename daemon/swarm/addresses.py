@@ -258,7 +258,7 @@ def _to_address(host: str, interfaces: Interfaces, field: str) -> str:
         pass
     else:
         if address.is_link_local and address.version == 6:
-            raise _neither(field, f"{host!r} is an address of a single link")
+            raise _neither(field, f"{host!r} is a link-local address")
         return str(address)
     if found := interfaces.address(host):
         return found

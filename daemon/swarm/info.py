@@ -33,9 +33,11 @@ def risks(managers: int) -> list[str]:
     """The warnings of `docker info` about the number of managers."""
     if managers == 2:
         return [
-            "WARNING: Running Swarm in a two-manager configuration. If one of them is lost, nothing can be changed any "
-            "more: have one, or three."
+            "WARNING: Running Swarm in a two-manager configuration. If one is lost, the swarm loses its quorum: use "
+            "one manager, or three."
         ]
     if managers % 2 == 0:
-        return [f"WARNING: Running Swarm with {managers} managers: no more of them may be lost than of {managers - 1}."]
+        return [
+            f"WARNING: Running Swarm with {managers} managers, which tolerate no more failures than {managers - 1}."
+        ]
     return []

@@ -52,8 +52,8 @@ LOCKED = (
 )
 LOCKED_LEAVE = "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message."
 LOST = (
-    "{}. Put the file back and restart shoald; or leave with `docker swarm leave --force` and join again, which ends "
-    "the containers of this node's tasks."
+    "{}. Put the file back and restart shoald; or leave with `docker swarm leave --force` and join again, which "
+    "stops the containers of this node's tasks."
 )
 HOME_S = 10.0
 """The limit for `init`, until this node has a session with the node's own new manager."""
@@ -105,7 +105,7 @@ class Membership:
         """Return to this node's swarm, in the background: the engine serves meanwhile. `docker info` shows failures."""
         self._sealer = KeySealer(self._directory / "certificates")
         if files.half_made(self._directory) and not completed(self._directory, self._sealer):
-            log.info("a membership that was half made, or half removed, is removed")
+            log.info("removing the state of an incomplete join or leave")
             self._wipe()
         if not files.holds_anything(self._directory):
             return
@@ -172,7 +172,7 @@ class Membership:
             raise Unavailable(self._error) if self._error else NotInSwarm(NOT_A_MANAGER)
         if self._member.manager is None:
             if self._phase is Phase.RESTARTING:
-                raise Unavailable("this node is coming back to its swarm; try again in a moment")
+                raise Unavailable("this node is reconnecting to its swarm; try again in a moment")
             if self._member.fault and self._member.identity.role == "manager":
                 raise Unavailable(self._member.fault)
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
@@ -216,7 +216,7 @@ class Membership:
             if member.manager is not None:
                 await member.manager.settled()
         except Unavailable as error:  # the swarm exists all the same, and `docker info` shows the fault
-            log.warning("this node does not reach its own manager reason=%s", error)
+            log.warning("this node cannot reach its own manager reason=%s", error)
         return member.identity.node_id
 
     async def _found(self, request: SwarmInit) -> SwarmMember:
@@ -351,7 +351,7 @@ class Membership:
         return member
 
     async def _obtain(self, remotes: list[str], token: str, availability: str) -> Identity:
-        last: ShoalError = Unavailable("no manager answered")
+        last: ShoalError = Unavailable("no manager responded")
         for addr in remotes:
             try:
                 return await client.join(addr, token, self._clock, availability)
@@ -368,7 +368,9 @@ class Membership:
                 async with asyncio.timeout(LEAVE_S):
                     await _resigned(member.manager)
             except (ShoalError, TimeoutError) as error:
-                log.warning("left without the other managers' consent error=%s", str(error) or "no answer in time")
+                log.warning(
+                    "left the swarm without confirmation from the other managers error=%s", str(error) or "timed out"
+                )
 
     def _wipe(self, *, keep_logs: bool = True) -> None:
         files.remove(self._directory, logarchive.move_out if keep_logs else None)

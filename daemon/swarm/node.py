@@ -60,13 +60,13 @@ START_S = 60.0
 READY_S = 30.0
 """The limit for a user's `join`, until the managers take the node on: some tries of the agent, on a slow link too."""
 REJOINS = (
-    "The other managers give this one their log as soon as they have a leader. If they will have none (of two "
-    "managers, one can't lead alone), type `docker swarm init --force-new-cluster` on one whose log is whole."
+    "This manager rejoins as soon as the others have a leader. If they cannot elect one (one of two managers has no "
+    "quorum), run `docker swarm init --force-new-cluster` on a manager with an intact log."
 )
 ALONE = (
     "No other manager has this log. Put the file back and restart shoald; or stop shoald, move its swarm directory "
-    "away and restore a backup with `shoald restore`. If the file is whole and just older, `docker swarm init "
-    "--force-new-cluster` goes on with what is in it."
+    "away and restore a backup with `shoald restore`. If the file is intact but older, `docker swarm init "
+    "--force-new-cluster` continues with what is in it."
 )
 NOT_READY = (
     "Timeout was reached before node was joined. The attempt to join the swarm will continue in the background. "
@@ -225,7 +225,7 @@ class SwarmMember:
         the swarm, so the node has to join as a new member (`_rejoin_if_wanted`). The log's files stay until then."""
         self._log = RaftLog.LOST
         self.error = f"{fault}. {REJOINS if self.state.remote_managers else ALONE}"
-        log.error("this manager can't use its raft log: %s", self.error)
+        log.error("this manager cannot use its raft log: %s", self.error)
 
     def commit(self) -> None:
         """Make the membership durable: from here on a restart comes back to it."""
@@ -303,7 +303,7 @@ class SwarmMember:
             self._identities.save_roots(roots_pem)
             if self.manager is not None:
                 self.manager.set_identity(self.identity)
-            log.info("the swarm's old root is forgotten")
+            log.info("the old root CA is no longer trusted")
 
     async def _renew(self, identity: Identity) -> Identity:
         addrs = [self._way_to(addr) for addr in self._manager_addrs()]
@@ -397,7 +397,7 @@ class SwarmMember:
         if waiting not in done:
             await cancel_and_wait(waiting)
             if task in done:
-                raise task.result() or Unavailable(self.error or "the manager ended while it started")
+                raise task.result() or Unavailable(self.error or "the manager stopped during startup")
             await cancel_and_wait(task)
             raise Unavailable("timed out waiting for the manager to receive the swarm's state")
         self.manager, self._manager_task, self.error = manager, task, ""
@@ -421,7 +421,7 @@ class SwarmMember:
             failure = error
         except ShoalError as error:
             if ready.is_set():  # before, the caller of the start logs the error
-                log.error("the manager ended error=%s", error)
+                log.error("the manager stopped error=%s", error)
             self.error, failure = error.message, error
         except Exception as error:
             if diskerrors.fails(error):

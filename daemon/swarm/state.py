@@ -69,7 +69,7 @@ def repair_state(directory: Path) -> None:
         return
     for path in kept:
         if path.exists():
-            log.warning("a file can't be read and is set aside file=%s kept=%s", path, set_aside(path).name)
+            log.warning("set aside an unreadable file file=%s kept=%s", path, set_aside(path).name)
 
 
 def _readable(directory: Path) -> Iterator[tuple[bytes, NodeState]]:

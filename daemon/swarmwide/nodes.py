@@ -103,4 +103,4 @@ async def _within(limit_s: float, work: Awaitable[T]) -> T:
         async with asyncio.timeout(limit_s):
             return await work
     except TimeoutError:
-        raise Unavailable(f"it did not answer within {limit_s:g} s") from None
+        raise Unavailable(f"it did not respond within {limit_s:g} s") from None

@@ -35,7 +35,7 @@ from daemon.ui.wire import ApiRequest, Head
 
 log = logging.getLogger(__name__)
 
-NO_SESSION = "You need a link with a key to see this page: `shoald open` prints one."
+NO_SESSION = "You need a login link for the web UI. Run `shoald open` to get one."
 CONNECTIONS_MAX = 2000
 ASK_S = 30.0
 """Time for a request to arrive from the web UI's server, which has it whole."""
@@ -82,7 +82,7 @@ class UiBackend:
             except ShoalError as error:
                 await line.send(Head(status=status_of(error, versions.NEWEST), error=error.message))
         except (ConnectionError, TimeoutError) as error:
-            log.debug("connection of the page's server ended error=%r", error)
+            log.debug("lost the connection to the web UI server error=%r", error)
         finally:
             line.close()
 
@@ -96,9 +96,9 @@ class UiBackend:
             return
         session = self._find(request.secret, request.host)
         if isinstance(what, wire.Call) and not _is_allowed(what):
-            raise Forbidden(f"the page does not use {what.method} /{what.path}")
+            raise Forbidden(f"the web UI does not allow {what.method} /{what.path}")
         if self._read_only and _changes(what):
-            raise Forbidden("this page is read-only")
+            raise Forbidden("the web UI is read-only")
         if isinstance(what, wire.SessionInfo):
             await _reply(line, msgspec.json.encode({"ReadOnly": self._read_only}))
         elif isinstance(what, wire.Feed):
@@ -109,7 +109,7 @@ class UiBackend:
             await _while_wanted(line, self._read(what, line))
         elif isinstance(what, wire.Terminal):
             if not is_allowed("GET", f"{what.place}/logs"):
-                raise NotFound(f"no such place: {what.place}")
+                raise NotFound(f"invalid terminal target: {what.place}")
             log.info("page terminal %s in=%s", _who(request, session), what.place)
             await self._shell(what, line)
         elif STACK.fullmatch(what.name) is None:  # it becomes a word of a command

@@ -24,7 +24,7 @@ async def pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         async for piece in response.content.iter_any():
             yield piece
     except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"the daemon has ended: {error}") from None
+        raise Unavailable(f"the daemon has exited: {error}") from None
 
 
 class DaemonApi:
@@ -51,7 +51,7 @@ class DaemonApi:
             # The browser has encoded the query already.
             response = await self._client.request(method, URL(url, encoded=True), data=body or None, headers=headers)
         except aiohttp.ClientConnectionError as error:
-            raise Unavailable(f"the daemon does not answer: {error}") from None
+            raise Unavailable(f"the daemon does not respond: {error}") from None
         async with response:
             yield response
 

@@ -74,7 +74,7 @@ class EmbeddedUi:
 
     def new_key(self, user: str) -> UiKey:
         if self._backend is None:
-            raise NotFound("this daemon serves no page: start it with --ui ADDRESS:PORT, or use `shoald open`")
+            raise NotFound("this daemon serves no web UI: start it with --ui ADDRESS:PORT, or use `shoald open`")
         return UiKey(address=self._address(), key=self._backend.sessions.new_key(user))
 
     def _address(self) -> str:

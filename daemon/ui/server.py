@@ -158,7 +158,7 @@ class UiServer:
         Origin header is checked instead."""
         origin = request.headers.get("Origin", "")
         if origin.partition("://")[2] != request.host:
-            raise Forbidden("only the page itself opens terminals")
+            raise Forbidden("only the web UI may open terminals")
         path = f"{request.match_info['kind']}/{request.match_info['id']}"
         async with self._forward(request, wire.Terminal(path, request.query.get("size", ""))) as (head, line):
             if head.error:
@@ -180,13 +180,13 @@ class UiServer:
         try:
             line = await Channel.over(await self._dial())
         except OSError as error:
-            raise Unavailable(f"the daemon does not answer: {error}") from None
+            raise Unavailable(f"the daemon does not respond: {error}") from None
         try:
             try:
                 await line.send(ApiRequest(what, secret, request.host, peer[0] if peer else ""))
                 head = await line.receive(Head)
             except ConnectionError as error:
-                raise Unavailable(f"the daemon does not answer: {error}") from None
+                raise Unavailable(f"the daemon does not respond: {error}") from None
             yield head, line
         finally:
             line.close()
@@ -236,6 +236,6 @@ def _refused(head: Head) -> web.Response:
 
 def _check_header(request: web.Request) -> None:
     if request.headers.get(HEADER) != "1":
-        raise Forbidden("only the page's own script may ask this")
+        raise Forbidden("only the web UI's own script may send this request")
     if request.headers.get("Sec-Fetch-Site", "same-origin") != "same-origin":
-        raise Forbidden("a page of another origin may not ask this")
+        raise Forbidden("cross-origin requests are not allowed")

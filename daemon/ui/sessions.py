@@ -19,8 +19,8 @@ IDLE_S = 12 * 3600.0
 SESSIONS_MAX = 1000
 
 USED_UP = (
-    "This link has been used, or is too old: each opens the page once. Ask for another one with `shoald open`, or "
-    "`shoald open --key` if the daemon itself serves this page."
+    "This login link has expired or was already used. Get a new one with `shoald open`, or "
+    "`shoald open --key` if the daemon serves the web UI."
 )
 
 

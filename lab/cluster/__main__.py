@@ -48,13 +48,13 @@ def cluster(kind: str, name: str, *, keep: bool = False) -> Iterator[Cluster]:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Play; the exit status is 1 when a scenario failed."""
-    parser = argparse.ArgumentParser(prog="compose-test/run", description="Break a swarm of five, by scenarios.")
+    parser = argparse.ArgumentParser(prog="compose-test/run", description="Run fault scenarios on a swarm of five.")
     parser.add_argument(
-        "--on", choices=["lab", "compose", "compose2", "vagrant"], default="compose", help="what it is made of"
+        "--on", choices=["lab", "compose", "compose2", "vagrant"], default="compose", help="how the hosts are created"
     )
-    parser.add_argument("--times", type=int, default=1, help="in a row")
+    parser.add_argument("--times", type=int, default=1, help="number of runs")
     parser.add_argument("--keep", action="store_true", help="leave the cluster up")
-    parser.add_argument("--list", action="store_true", help="names of the scenarios")
+    parser.add_argument("--list", action="store_true", help="list the scenarios")
     parser.add_argument("words", nargs="*", help="only scenarios with one of these words in their name")
     given = parser.parse_args(argv)
     try:
@@ -64,7 +64,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             if not given.words or any(word in each.name for word in given.words)
         ]
         if given.list or not scenarios:
-            print("\n".join(each.name for each in scenarios) or "no scenario has such a name")
+            print("\n".join(each.name for each in scenarios) or "no scenario matches")
             return 0 if scenarios else 2
         with cluster(given.on, f"c{os.getpid()}", keep=given.keep) as made:
             world = World(made)

@@ -62,7 +62,7 @@ def wait_answers(cluster: Cluster, host: str, *, timeout_s: float = 60) -> None:
     until(
         lambda: cluster.run(host, "docker", "version").returncode == 0,
         timeout_s=timeout_s,
-        what=f"shoald on {host} to answer",
+        what=f"shoald on {host} to respond",
         interval_s=0.2,
     )
 

@@ -62,7 +62,7 @@ def scale(labels: Mapping[str, str]) -> Scale | None:
             raise InvalidArgument(f"label {SCALE}: {word!r} is not a cpu or memory target from 1% to 100%: {_RIGHT}")
         wanted[name] = percent
     if not wanted:
-        raise InvalidArgument(f"label {SCALE}: {text!r} names no use to keep the tasks at: {_RIGHT}")
+        raise InvalidArgument(f"label {SCALE}: {text!r} has no cpu or memory target: {_RIGHT}")
     return Scale(least, most, wanted)
 
 
@@ -72,9 +72,9 @@ def check_scale(spec: ServiceSpec) -> None:
     if policy is None:
         return
     if spec.mode.is_job or spec.mode.on_each_node or cron.of_labels(spec.labels) is not None:
-        raise InvalidArgument(f"label {SCALE}: only a replicated service without a timetable can be scaled")
+        raise InvalidArgument(f"label {SCALE}: only a replicated service without a schedule can be autoscaled")
     if "memory" in policy.wanted and not _whole_of(spec.task_template)["memory"]:
-        raise InvalidArgument(f"label {SCALE}: memory is a share of the tasks' limit: set --limit-memory")
+        raise InvalidArgument(f"label {SCALE}: a memory target needs a memory limit: set --limit-memory")
 
 
 def of_labels(labels: Mapping[str, str]) -> Scale | None:

@@ -89,6 +89,6 @@ class Scaler:
             now = batch.view.get(Service, service.id)
             if now is not None and now.spec == service.spec and autoscaling.may_scale(now):
                 batch.put(autoscaling.scaled(now, count, why, batch.now))
-                log.info("service=%s has %d tasks from now on: %s", service.spec.name, count, why)
+                log.info("autoscaled service=%s to %d tasks: %s", service.spec.name, count, why)
 
         await self._store.update(Component.ORCHESTRATOR, change)

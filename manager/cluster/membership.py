@@ -130,7 +130,7 @@ class Membership:
                 spec = NodeSpec(role=operation.role, availability=operation.availability or "active")
                 node = Node(id=operation.node_id, spec=spec)
             elif operation.role != role_now(node):
-                raise errors.Unavailable(f"node {node.id} is to be a {role_now(node)} now, not a {operation.role}")
+                raise errors.Unavailable(f"node {node.id} now has the role {role_now(node)}, not {operation.role}")
             batch.put(msgspec.structs.replace(node, role=operation.role, certificate=certificate))
 
         await self._store.update(Component.MANAGER, change)
@@ -141,7 +141,7 @@ class Membership:
         if node is None:
             raise errors.Forbidden(f"node {operation.node_id} is not part of the swarm")
         if node.spec.role != "manager":
-            raise errors.Forbidden(f"node {operation.node_id} is not to be a manager")
+            raise errors.Forbidden(f"node {operation.node_id} does not have the role manager")
         check_joiner(self._store.view(), operation.level)
         raft_id = new_raft_id()
         async with self._changing:
@@ -197,7 +197,9 @@ class Membership:
 
     def _refuse_clone(self, node_id: str, status: ManagerStatus, addr: str) -> None:
         if self._responds_elsewhere(status.raft_id, addr):
-            raise errors.Unavailable(f"manager {node_id} still answers at {status.addr}, so it has not moved to {addr}")
+            raise errors.Unavailable(
+                f"manager {node_id} still responds at {status.addr}, so it has not moved to {addr}"
+            )
 
     async def _in_turn(self, change: Callable[[], Awaitable[None]]) -> None:
         """Try a change until its turn: Raft makes a single change at a time, and each takes a round trip."""
@@ -208,7 +210,7 @@ class Membership:
             except (NotLeader, LeadershipLost):
                 raise
             except errors.Unavailable as error:
-                log.info("a change of the managers waits reason=%s", error)
+                log.info("manager membership change delayed reason=%s", error)
             await asyncio.sleep(TURN_S)
         await change()
 

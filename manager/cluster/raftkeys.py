@@ -55,7 +55,7 @@ class RaftKeys:
         self._keys = self._read()
         if not self._keys:
             if log_exists:
-                raise Unavailable(f"{self._kept.first} is missing: the raft log can't be read without its key")
+                raise Unavailable(f"{self._kept.first} is missing: the raft log cannot be read without its key")
             self._write([self._new(1)])
         elif len(set(self._kept.contents())) > 1 or not all(path.exists() for path in self._kept):
             with suppress(OSError):  # a full disk is no obstacle: a good copy exists

@@ -36,14 +36,14 @@ class RootKeeper:
             batch.put(rotation.begun(cluster, batch.now))
 
         await self._store.update(Component.MANAGER, change)
-        log.info("the swarm's root is being replaced")
+        log.info("root CA rotation started")
 
     async def run(self) -> None:
         """Until cancelled."""
         async with self._store.watch(("nodes", "clusters")) as watch:
             while True:
                 if await self._store.update(Component.MANAGER, _finish):
-                    log.info("the swarm's root was replaced: all nodes have certificates of the new one")
+                    log.info("root CA rotation completed: all nodes have new certificates")
                 await watch.next()
 
 

@@ -44,7 +44,7 @@ def kept(view: View) -> Need:
         found += [
             need(cluster.spec),
             Need(1, "address pools or a data path port") if cluster.wire != Wire() else Need(),
-            Need(1, "an ingress network of its own") if cluster.ingress_removed else Need(),
+            Need(1, "a custom ingress network") if cluster.ingress_removed else Need(),
         ]
     found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
     if any(service.spec.task_template.pinned_image is not None for service in view.all(Service)):

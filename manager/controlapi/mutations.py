@@ -251,7 +251,7 @@ def _given(role: str, given: str, present: str) -> str:
     except InvalidArgument:
         raise InvalidArgument(f"JoinTokens.{role}: not a join token") from None
     if token.digest != parse_token(present).digest:
-        raise InvalidArgument(f"JoinTokens.{role}: the token is of another swarm")
+        raise InvalidArgument(f"JoinTokens.{role}: the token belongs to another swarm")
     return given
 
 

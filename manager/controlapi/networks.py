@@ -71,7 +71,7 @@ def network_spec(spec: NetworkSpec) -> NetworkSpec:
 def _options(options: dict[str, str]) -> None:
     mtu = options.get(OPTION_MTU, "1450")
     if not mtu.isdecimal() or int(mtu) not in _MTU:
-        raise InvalidArgument(f"invalid {OPTION_MTU} {mtu!r}: a number from 68 to 65535")
+        raise InvalidArgument(f"invalid {OPTION_MTU} {mtu!r}: expected a number from 68 to 65535")
 
 
 def check_new(view: View, spec: NetworkSpec) -> None:
@@ -82,7 +82,7 @@ def check_new(view: View, spec: NetworkSpec) -> None:
     if spec.of_nodes:
         return
     if (vni := chosen_vni(spec)) and any(network.vni == vni for network in view.all(SwarmNetwork)):
-        raise Conflict(f"{OPTION_VXLAN_IDS} {vni} is another network's")
+        raise Conflict(f"{OPTION_VXLAN_IDS} {vni} is in use by another network")
     if spec.ingress and (present := view.ingress()) is not None:
         raise Conflict(f"ingress network ({present.id}) is already present")
     taken = [IPv4Network(pool.subnet) for network in view.all(SwarmNetwork) for pool in network.pools]

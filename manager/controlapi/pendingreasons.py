@@ -11,13 +11,13 @@ from base.clock import NS
 from manager.labels.definitions import STAY, VOLUMES, is_pinned
 
 _STEPS = {
-    TaskState.NEW: "it gets its addresses and ports",
-    TaskState.PENDING: "the scheduler looks for a node",
-    TaskState.ASSIGNED: "its node has not taken it up yet",
-    TaskState.ACCEPTED: "its node has just taken it up",
-    TaskState.PREPARING: "its image is being pulled, or its container made",
-    TaskState.READY: "it starts when the one before it has stopped, and the restart delay is over",
-    TaskState.STARTING: "it is starting: its health check, if it has one, has not succeeded yet",
+    TaskState.NEW: "allocating addresses and ports",
+    TaskState.PENDING: "waiting to be scheduled",
+    TaskState.ASSIGNED: "waiting for its node to accept it",
+    TaskState.ACCEPTED: "accepted by its node",
+    TaskState.PREPARING: "pulling the image or creating the container",
+    TaskState.READY: "waiting for the previous task to stop, or for the restart delay",
+    TaskState.STARTING: "starting, or waiting for its first successful health check",
 }
 
 
@@ -40,7 +40,7 @@ def _given_up(last: Task) -> Waiting | None:
     """For a slot given up although nobody scaled it away: its tasks have failed too often."""
     if last.desired_state is not TaskState.SHUTDOWN or last.status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return None
-    again = f"docker service update --force {last.service_name} starts it anew"
+    again = f"docker service update --force {last.service_name} restarts it"
     volumes = writable_local_volumes(last.spec.container_spec.mounts)
     if volumes and not is_pinned(last.labels):
         again = (
@@ -53,7 +53,7 @@ def _given_up(last: Task) -> Waiting | None:
         node_id=last.node_id,
         state=last.status.state,
         since=last.status.timestamp,
-        reason=f"its restart policy starts it no more: {last.status.err}",
+        reason=f"its restart policy allows no further restart: {last.status.err}",
         hint="; ".join(filter(None, (hint(last), again))),
     )
 
@@ -79,10 +79,10 @@ def _of(slot: list[Task]) -> Waiting | None:
     since = failed.status.timestamp if failed is not None else task.meta.created_at
     reason = task.status.err or _STEPS.get(task.status.state, "")
     if failed is not None and not task.status.err:
-        reason = f"the one before it ended: {failed.status.err}" + (f"; {reason}" if reason else "")
+        reason = f"the previous task ended: {failed.status.err}" + (f"; {reason}" if reason else "")
     if task.failures > 1:
         since = task.failing_since
-        often = f"started again {task.failures} times in {span(task.meta.created_at - since)}"
+        often = f"restarted {task.failures} times in {span(task.meta.created_at - since)}"
         reason = f"{failed.status.err if failed is not None else reason}; {often}"
     return Waiting(
         task_id=task.id,
@@ -90,6 +90,6 @@ def _of(slot: list[Task]) -> Waiting | None:
         node_id=task.node_id,
         state=task.status.state,
         since=since,
-        reason=reason or "it waits for its turn",
+        reason=reason or "waiting to start",
         hint=hint(task) or (hint(failed) if failed is not None else ""),
     )

@@ -16,7 +16,7 @@ def check_external(spec: SwarmSpec, root_pem: bytes) -> None:
     """Raises NotSupported for an external CA with another root."""
     for external in spec.ca_config.external_cas:
         if external.ca_cert and _digest("CAConfig.ExternalCAs.CACert", external.ca_cert) != root_digest(root_pem):
-            raise NotSupported("CAConfig.ExternalCAs.CACert: an external CA signs for the swarm's own root alone")
+            raise NotSupported("CAConfig.ExternalCAs.CACert: an external CA must use the swarm's own root")
 
 
 def rotated(cluster: Cluster, before: CAConfig, requested: CAConfig, now_ns: int) -> Cluster:

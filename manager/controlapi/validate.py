@@ -268,7 +268,7 @@ def _privileges(privileges: Privileges | None) -> None:
     if seccomp.mode not in ("", "default", "unconfined", "custom"):
         raise InvalidArgument(f'invalid Privileges.Seccomp.Mode: "{seccomp.mode}"')
     if bool(seccomp.profile) != (seccomp.mode == "custom"):
-        raise InvalidArgument("Privileges.Seccomp: the mode custom and a Profile need each other")
+        raise InvalidArgument("Privileges.Seccomp: the mode custom and a Profile must be set together")
     if app_armor.mode not in ("", "default", "disabled"):
         raise InvalidArgument(f'invalid Privileges.AppArmor.Mode: "{app_armor.mode}"')
 
@@ -313,7 +313,7 @@ def _resources(resources: Resources | None) -> None:
         if name is not None and name.kind and name.value:
             continue
         if wanted is None or not wanted.kind or wanted.value < 1:
-            raise InvalidArgument("Resources: GenericResources: a kind and how many of it are needed, as gpu=1")
+            raise InvalidArgument("Resources: GenericResources: expected a kind and a count (example: gpu=1)")
 
 
 def _networks(spec: ServiceSpec) -> None:

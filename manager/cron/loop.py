@@ -52,7 +52,7 @@ def step(batch: Batch) -> int | None:
         delegated = program is not None and cron.SCHEDULE not in service.spec.labels
         service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
         if service.spec != stored.spec:
-            log.info("a run begins by the clock service=%s", service.spec.name)
+            log.info("starting a scheduled run service=%s", service.spec.name)
             batch.put(service)
         elif service != stored:
             batch.put_state(service)

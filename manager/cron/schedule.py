@@ -128,13 +128,13 @@ def _interval(name: str, text: str) -> int:
     except (ValueError, OverflowError):
         interval = 0
     if not 0 < interval < 1 << 60:
-        raise InvalidArgument(f"label {name}: {text!r} names no interval. Example: '@every 1h30m'")
+        raise InvalidArgument(f"label {name}: {text!r} is not a valid interval. Example: '@every 1h30m'")
     return max(interval // NS, 1) * NS
 
 
 def _choice(name: str, text: str) -> str:
     if text and text not in _CHOICES[name]:
-        raise InvalidArgument(f"label {name}: {text!r} is none of {', '.join(_CHOICES[name])}")
+        raise InvalidArgument(f"label {name}: {text!r} is not one of {', '.join(_CHOICES[name])}")
     return text or _CHOICES[name][0]
 
 
@@ -145,7 +145,8 @@ def _times(name: str, text: str) -> str:
     except (CronSimError, StopIteration) as error:
         why = f"{error}. " if str(error) else ""
         raise InvalidArgument(
-            f"label {name}: {text!r} names no time. {why}It has minute, hour, day, month, day of the week: '0 3 * * *'"
+            f"label {name}: {text!r} is not a valid cron schedule. {why}Expected minute, hour, day, month and "
+            "weekday: '0 3 * * *'"
         ) from None
     return times
 
@@ -170,10 +171,12 @@ def check_cron_schedule(spec: ServiceSpec) -> None:
         return
     cron_schedule(spec.labels)
     if spec.mode.global_ is not None:
-        raise InvalidArgument(f"label {SCHEDULE}: runs have to end: make the service a job (--mode global-job)")
+        raise InvalidArgument(
+            f"label {SCHEDULE}: scheduled tasks must exit: make the service a job (--mode global-job)"
+        )
     if not runs_end(spec):
         raise InvalidArgument(
-            f"label {SCHEDULE}: runs have to end: make the service a job (--mode replicated-job), or give it "
+            f"label {SCHEDULE}: scheduled tasks must exit: make the service a job (--mode replicated-job), or give it "
             "--restart-condition none"
         )
 

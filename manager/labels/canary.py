@@ -85,7 +85,7 @@ def rules(config: UpdateConfig) -> UpdateConfig:
 
 def waiting(done: int, of: int) -> str:
     """The message of `UpdateStatus` while the update waits."""
-    return f"canary: {done} of {of} tasks are new; another value of the label {PROMOTE} updates the others"
+    return f"canary: {done} of {of} tasks are new; change the label {PROMOTE} to update the others"
 
 
 # --- changes of the state ---------------------------------------------------------------------------------------------

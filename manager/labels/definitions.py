@@ -39,7 +39,7 @@ def check_volumes(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an unknown word."""
     text = labels.get(VOLUMES)
     if text not in (None, STAY, PREFER, MOVE):
-        raise InvalidArgument(f"label {VOLUMES}: {text!r} is none of {STAY}, {PREFER} and {MOVE}")
+        raise InvalidArgument(f"label {VOLUMES}: {text!r} is not {STAY}, {PREFER} or {MOVE}")
 
 
 def is_pinned(labels: Mapping[str, str]) -> bool:
@@ -74,6 +74,6 @@ def check_mesh(labels: Mapping[str, str]) -> None:
     for port, value in publishing.wanted(labels).items():
         if text == LOCAL and publishing.only_ipv6(value):
             raise InvalidArgument(
-                f"label {MESH}: {LOCAL}: tasks can't see clients' IPv6 addresses, so port {port} would not answer "
-                f"at {value}: {PROXY} names the clients"
+                f"label {MESH}: {LOCAL}: tasks cannot see clients' IPv6 addresses, so port {port} would not respond "
+                f"at {value}: use {PROXY} instead"
             )

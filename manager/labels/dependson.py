@@ -41,7 +41,7 @@ def check_order(own_name: str, labels: Mapping[str, str]) -> None:
         return
     stack, found = labels.get(STACK, ""), dependencies(labels)
     if not found or not all(each.name for each in found):
-        raise InvalidArgument(f"label {AFTER} names no service: db,cache")
+        raise InvalidArgument(f"label {AFTER} names no service (example: db,cache)")
     for name, condition in found:
         if condition not in ("", COMPLETED):
             raise InvalidArgument(f"label {AFTER}: unknown condition {condition!r}. Example: db,migrate:{COMPLETED}")

@@ -82,10 +82,10 @@ def _leaderless(observations: Observations) -> Iterator[Problem]:
     if not observations.leader:
         yield Problem(
             about="managers",
-            what="No manager leads",
-            why="nothing can be changed until most managers are back; tasks run on",
+            what="The swarm has no leader",
+            why="changes fail until a majority of the managers is back; tasks keep running",
             hint="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
-            "reach. Only if most managers are lost for good: docker swarm init --force-new-cluster",
+            "reach. Only if most managers are lost permanently: docker swarm init --force-new-cluster",
         )
 
 
@@ -130,18 +130,18 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             yield _of_node(
                 node,
                 "managers",
-                f"Manager {_name(node)} can't be reached",
-                "the leader does not hear it; its tasks run on",
-                "see whether its shoald hangs, and whether a firewall closes its port: shoald doctor on that node",
+                f"Manager {_name(node)} is unreachable",
+                "it does not respond to the leader; its tasks keep running",
+                "run shoald doctor on that node, and check that no firewall blocks its swarm port",
             )
         losses = [at for at in observations.down_history.get(node.id, ()) if now - at < DOWNS_NS]
         if len(losses) >= DOWNS:
             yield _of_node(
                 node,
                 "nodes",
-                f"Node {_name(node)} comes and goes: lost {len(losses)} times in {span(now - losses[0])}",
+                f"Node {_name(node)} is flapping: down {len(losses)} times in {span(now - losses[0])}",
                 "",
-                _hint_for_unsteady(view, node),
+                _hint_for_flapping(view, node),
             )
         usage = observations.usages.get(node.id)
         if usage is not None and usage.tight:
@@ -150,7 +150,7 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
                 "disk",
                 f"The disk of {_name(node)} is {usage.disk_bytes / usage.disk_size:.0%} full",
                 "",
-                "docker system prune -a on that node removes what nobody uses",
+                "run docker system prune -a on that node to remove unused data",
             )
         yield from _certificate(node, now)
         yield from _identity(node, now)
@@ -162,13 +162,13 @@ def _hint_for_lost(view: View, node: Node) -> str:
     return f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}"
 
 
-def _hint_for_unsteady(view: View, node: Node) -> str:
+def _hint_for_flapping(view: View, node: Node) -> str:
     if services := services_with_data(view.tasks_on_node(node.id)):
         return (
-            f"look at its network and at its load. It has the local volumes of {', '.join(services)}: "
+            f"check its network and load. It has the local volumes of {', '.join(services)}: "
             f"the service label {VOLUMES}=stay keeps their tasks with the data"
         )
-    return f"look at its network and at its load; docker node update --availability drain {_name(node)} moves its tasks"
+    return f"check its network and load; docker node update --availability drain {_name(node)} moves its tasks"
 
 
 def _identity(node: Node, now: int) -> Iterator[Problem]:
@@ -196,13 +196,13 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
     begins, ends = _life(node.certificate.certificate_pem) if node.certificate.certificate_pem else (0, 0)
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
-        when = f"ends in {span(left)}" if left > 0 else "has ended"
+        when = f"expires in {span(left)}" if left > 0 else "has expired"
         yield _of_node(
             node,
             "certificates",
             f"The certificate of {_name(node)} {when}, and was not renewed",
             "",
-            "the log of its shoald says why: journalctl -u shoald",
+            "see the cause in that node's log: journalctl -u shoald",
         )
 
 
@@ -238,7 +238,9 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)
         what = f"{name}: {PAUSED[status.state]}" + (f" at {far.done} of {far.of} tasks" if far is not None else "")
-        yield problem("updates", what, status.message, f"docker service rollback {name}, or update it anew")
+        yield problem(
+            "updates", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
+        )
     by_id = {task.id: task for task in tasks}
     entries = waiting(tasks)
     loops = [by_id[each.task_id] for each in entries if by_id[each.task_id].failures > 1]
@@ -251,7 +253,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             "tasks",
             f"{name} {_loop(worst, last, now)}",
             last.status.err if last is not None and "non-zero exit" not in last.status.err else "",
-            hint or f"docker service logs {name} has what it said",
+            hint or f"see its output: docker service logs {name}",
         )
     late = [each for each in entries if by_id[each.task_id].failures <= 1 and _is_late(by_id[each.task_id], each, now)]
     if late:
@@ -259,15 +261,17 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         reasons, hints = (
             dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.hint for x in late if x.hint])
         )
-        yield problem("tasks", f"{name} lacks {count}", " / ".join(reasons), "; ".join(hints))
+        yield problem("tasks", f"{name} is missing {count}", " / ".join(reasons), "; ".join(hints))
     for (node_id, cause), held in _held_evictions(tasks, now).items():
         first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
-        what = f"The drain of {node} waits" if cause is EvictionCause.DRAIN else f"A move away from {node} waits"
+        what = (
+            f"The drain of {node} is waiting" if cause is EvictionCause.DRAIN else f"A move away from {node} is waiting"
+        )
         yield problem(
             "tasks",
             f"{what} for {name}",
             f"{first.reason}; the wait ends in {span(max(first.deadline - now, 0))}",
-            f"make room for {name} on another node, or end the wait: "
+            f"free capacity for {name} on another node, or end the wait: "
             f"docker service update -d --label-add {DRAIN_TIMEOUT}=0s {name}",
         )
     if error := cron.error_of(service.spec.labels):
@@ -378,17 +382,17 @@ def _end(last: Task | None) -> str:
         return "ended"
     status = last.status
     if "No such image" in status.err:
-        return f"can't get its image {last.spec.container_spec.image}"
+        return f"cannot pull its image {last.spec.container_spec.image}"
     if not status.ran_at and "non-zero exit" not in status.err:
-        return "can't start"
+        return "fails to start"
     # What ends at once may never have been seen to run.
     lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
-    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "at once"
+    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "immediately"
     if "unhealthy" in status.err:
         return f"becomes unhealthy {lived}"
     if "out of memory" in status.err:
         return f"runs out of memory {lived}"
-    return f"exits with {status.exit_code} {lived}"
+    return f"exits with code {status.exit_code} {lived}"
 
 
 def _is_late(task: Task, entry: Waiting, now: int) -> bool:

@@ -28,5 +28,5 @@ def chosen_vni(spec: NetworkSpec) -> int:
     text = spec.driver_configuration.options.get(OPTION_VXLAN_IDS, "")
     first = text.partition(",")[0].strip()
     if text and not (first.isascii() and first.isdecimal() and 0 < int(first) <= VNI_MAX):
-        raise InvalidArgument(f"invalid {OPTION_VXLAN_IDS} {text!r}: a number from 1 to {VNI_MAX}")
+        raise InvalidArgument(f"invalid {OPTION_VXLAN_IDS} {text!r}: expected a number from 1 to {VNI_MAX}")
     return int(first or 0)

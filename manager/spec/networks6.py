@@ -41,7 +41,7 @@ def check(spec: NetworkSpec) -> None:
             raise InvalidArgument(f"IPAM.Config: the subnet {requests[0].subnet} needs EnableIPv6")
         return
     if spec.ingress:
-        raise NotSupported("EnableIPv6: the ingress network is IPv4 alone")
+        raise NotSupported("EnableIPv6: the ingress network supports only IPv4")
     if len(requests) > 1:
         raise NotSupported("IPAM.Config: more than one IPv6 subnet is not supported")
     if (mtu := inner_mtu(spec)) < MTU_MIN:
@@ -50,8 +50,8 @@ def check(spec: NetworkSpec) -> None:
         subnet = make_subnet6(pool.subnet, pool.gateway, pool.range, pool.auxiliary)
         if subnet.range.prefixlen > PAIRED_PREFIX_MAX:
             raise NotSupported(
-                f"IPAM.Config: {subnet.range} is too small: on a swarm's network an IPv6 address ends in the IPv4 one, "
-                f"which takes a /{PAIRED_PREFIX_MAX} or larger"
+                f"IPAM.Config: {subnet.range} is too small: an overlay's IPv6 addresses contain the IPv4 ones, which "
+                f"needs a /{PAIRED_PREFIX_MAX} or larger"
             )
 
 

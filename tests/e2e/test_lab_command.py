@@ -130,9 +130,9 @@ def test_a_reader_that_has_read_enough_is_no_error() -> None:
 def test_kill_stop_start_and_power_loss() -> None:
     ok("kill", "-9", "w1")
     assert "stopped" in next(line for line in ok("status").splitlines() if line.startswith("w1"))
-    assert "does not run" in script("kill", "w1").err
+    assert "is not running" in script("kill", "w1").err
     ok("start", "w1")
-    assert "already runs" in script("start", "w1").err
+    assert "is already running" in script("start", "w1").err
     ok("stop", "w1")
     assert script("exec", "w1", "--", "docker", "info").code != 0
     ok("exec", "w1", "--", "sh", "-c", "echo disk > /var/lib/mark; echo ram > /run/mark")

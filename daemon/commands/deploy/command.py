@@ -38,7 +38,13 @@ def _parser() -> argparse.ArgumentParser:
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
     add("-d", "--detach", action="store_true", help="submit all services at once, and do not wait")
-    add("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"for the rollout (default {TIMEOUT_S})")
+    add(
+        "--timeout",
+        type=int,
+        default=TIMEOUT_S,
+        metavar="SECONDS",
+        help=f"time limit for the rollout (default {TIMEOUT_S})",
+    )
     add_host_argument(parser)
     return parser
 
@@ -54,7 +60,7 @@ def main(words: Sequence[str]) -> str:
         with Remote(given.host) as remote:
             return _deploy(remote, given)
     except KeyboardInterrupt:
-        raise Cancelled("interrupted. Updates that have started go on: shoald status shows them") from None
+        raise Cancelled("interrupted. Updates that have started continue: shoald status shows them") from None
 
 
 def _deploy(remote: Remote, given: argparse.Namespace) -> str:

@@ -77,7 +77,9 @@ class Rollout:
             elapsed = time.monotonic() - began
             if elapsed > timeout_s:
                 late = [name for name, watch in self._watches.items() if not watch.finished]
-                raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s, and goes on in the swarm")
+                raise self._failure(
+                    [*failed, *late], f"is not ready after {timeout_s:g} s, and continues in the background"
+                )
             time.sleep(min(max(POLL_S, elapsed / 50), POLL_MAX_S))
 
     def _in(self, *phases: Phase) -> list[str]:

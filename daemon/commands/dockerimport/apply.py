@@ -41,7 +41,7 @@ def alone(engine: Engine) -> Iterator[None]:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
     except BlockingIOError:
-        raise Conflict("another import is under way") from None
+        raise Conflict("another import is in progress") from None
     finally:
         os.close(descriptor)
 
@@ -152,14 +152,14 @@ class Importer:
         body = {"Name": volume.name, "Driver": "local", "DriverOpts": volume.options, "Labels": volume.labels}
         made = self._engine.post("/volumes/create", body)
         if volume.data is None:
-            self._reporter.note("its options say where its data is: nothing was copied")
+            self._reporter.note("its driver options point to its data, so nothing was copied")
             return
         if volume.linked:
-            self._reporter.note(f"a link leads to its data: {volume.linked}")
+            self._reporter.note(f"its data is behind a symlink: {volume.linked}")
         if self._engine.get("/containers/json", local=1, filters={"volume": [volume.name]}):
-            raise Conflict("it is there, empty, and a running container uses it")
+            raise Conflict("it already exists and is empty, but a running container uses it")
         if volume.name in self._used:
-            self._reporter.note("a running container uses it there: it may have been caught in the middle of a change")
+            self._reporter.note("a running dockerd container uses it, so the copy may be inconsistent")
         try:
             self._fill(
                 volume.data,
@@ -179,17 +179,15 @@ class Importer:
             if not network.free_subnet:
                 raise Conflict(
                     f"dockerd's interface {network.bridge} still has its subnet: when dockerd is stopped, "
-                    f"`ip link delete {network.bridge}` takes it away, and dockerd makes it again when it starts"
+                    f"`ip link delete {network.bridge}` removes it, and dockerd recreates it when it starts"
                 )
             body["IPAM"] = {**body["IPAM"], "Config": []}
-            self._reporter.note(
-                f"it has another subnet than there, for dockerd's interface {network.bridge} is still up"
-            )
+            self._reporter.note(f"it got a different subnet, because dockerd's interface {network.bridge} is still up")
         self._engine.post("/networks/create", body)
 
     def _container(self, container: Container) -> None:
         if missing := sorted(self._missing & {mount.source for mount in container.mounts}):
-            raise NotFound(f"the data of its volume {missing[0]} is not here")
+            raise NotFound(f"its volume {missing[0]} has not been imported")
         image = self._image_name(container)
         passing = HALF_MADE + container.id[:12]
         made = self._engine.post("/containers/create", create_request(container, image, self._names), name=passing)
@@ -203,7 +201,7 @@ class Importer:
                 self._engine.delete(f"/containers/{made['Id']}", force=1)
             raise
         if container.running:
-            self._reporter.note("it runs there, and is stopped here")
+            self._reporter.note("it is running in dockerd, and was imported as stopped")
 
     def _image_name(self, container: Container) -> str:
         """The name for the container's image: the user's, if that name means the same image here. Raises NotFound."""
@@ -214,7 +212,7 @@ class Importer:
         try:
             self._engine.get(f"/images/{container.image}/json")
         except NotFound:
-            raise NotFound(f"its image {called or container.image} is not here") from None
+            raise NotFound(f"its image {called or container.image} has not been imported") from None
         return container.image
 
     def _fill(self, source: Path, target: Path, how: Copying) -> None:

@@ -52,7 +52,7 @@ class Bucket:
             for key, value, is_bucket in found:
                 yield key, Bucket(self._file, value) if is_bucket else value
         except struct.error:
-            raise InvalidArgument("a page of the file is cut short") from None
+            raise InvalidArgument("a page of the file is truncated") from None
 
     def values(self) -> Iterator[tuple[bytes, bytes]]:
         """Without the buckets inside."""
@@ -96,7 +96,7 @@ class _Walk:
         data, size = self._file.data, self._file.page_size
         start = number * size
         if not 0 < start < len(data) or number in self._seen:
-            raise InvalidArgument(f"the file's tree leads to page {number}, which is not there or elsewhere in it")
+            raise InvalidArgument(f"the file's tree leads to page {number}, which is missing or used twice")
         self._seen.add(number)
         _, _, _, more = _HEAD.unpack_from(data, start)
         yield from self.elements(data[start : start + (more + 1) * size], depth)

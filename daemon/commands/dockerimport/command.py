@@ -42,7 +42,7 @@ def main(words: Sequence[str]) -> str:
         there = look(engine)
         plan = planned(source, there, kinds)
         if given.dry_run:
-            lines = [f"would come over: {line}" for line in plan.lines()] or ["nothing would come over"]
+            lines = [f"would import: {line}" for line in plan.lines()] or ["nothing to import"]
             return "\n".join([*lines, *summary([], plan.left).splitlines()[1:]])
         roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
         importer = Importer(engine, source, there, root.layers, Reporter(sys.stdout, len(plan.lines())), roots=roots)

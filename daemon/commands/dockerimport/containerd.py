@@ -60,7 +60,7 @@ class Containerd:
                 digest = dict(record.at(b"target").values()).get(b"digest", b"").decode(errors="replace")
                 named.setdefault(digest, []).append(name.decode(errors="replace"))
         except InvalidArgument as error:
-            left.append(Skipped("image", "meta.db", f"names of images can't be read: {error}", damaged=True))
+            left.append(Skipped("image", "meta.db", f"failed to read the image names: {error}", damaged=True))
         return each_of("image", sorted(named), lambda digest: self._image(digest, named[digest]), left)
 
     def _image(self, digest: str, names: Sequence[str]) -> Image:
@@ -111,7 +111,7 @@ class Blob:
         try:
             return self._path.stat().st_size
         except OSError as error:
-            raise InvalidArgument(f"a layer can't be read: {error}") from None
+            raise InvalidArgument(f"failed to read a layer: {error}") from None
 
     def archive(self) -> Iterator[bytes]:
         try:
@@ -119,7 +119,7 @@ class Blob:
                 while data := file.read(limits.CHUNK):
                     yield data
         except OSError as error:
-            raise InvalidArgument(f"a layer can't be read: {error}") from None
+            raise InvalidArgument(f"failed to read a layer: {error}") from None
 
 
 def varint(data: bytes) -> int:

@@ -125,7 +125,7 @@ class DataRoot:
         tags: set[str] = set()
         for driver in names_in(self._root / "image"):
             if driver != overlay2.DRIVER and names_in(self._root / "image" / driver / "imagedb/content/sha256"):
-                why = "they can't be read: take them from their dockerd by docker save"
+                why = "this storage driver is not supported: copy them with docker save"
                 # Beside a readable store, such images are leftovers from earlier days.
                 left.append(Skipped("image", f"of storage driver {driver}", why, damaged=not self._stores))
         for store in reversed(self._stores.values()):
@@ -149,14 +149,14 @@ class DataRoot:
         except FileNotFoundError:
             pass
         except (ShoalError, OSError) as error:
-            left.append(Skipped("volume", "metadata.db", f"labels of volumes can't be read: {error}", damaged=True))
+            left.append(Skipped("volume", "metadata.db", f"failed to read the volume labels: {error}", damaged=True))
         names = sorted({*names_in(self._root / "volumes"), *known})
         return each_of("volume", names, lambda name: self._volume(name, known.get(name, b"")), left)
 
     def _volume(self, name: str, record: bytes) -> Volume | Skipped:
         about = documents.decode(record, _VolumeLabels, "metadata.db") if record else _VolumeLabels()
         if about.driver not in ("", LOCAL):
-            return Skipped("volume", name, f"its driver keeps it: {about.driver}")
+            return Skipped("volume", name, f"it belongs to a volume plugin: {about.driver}")
         check_volume(name)
         path = self._root / "volumes" / name
         options = {key: value for key, value in (about.options or _mounted(path)).items() if value}
@@ -181,7 +181,7 @@ class DataRoot:
         except FileNotFoundError:
             return []
         except (ShoalError, OSError) as error:
-            left.append(Skipped("network", "local-kv.db", f"networks can't be read: {error}", damaged=True))
+            left.append(Skipped("network", "local-kv.db", f"failed to read the networks: {error}", damaged=True))
             return []
         numbered = {f"number {number}": record for number, record in enumerate(records, 1)}
         found = each_of("network", numbered, lambda name: networks.read(numbered[name]), left)
@@ -197,12 +197,12 @@ class DataRoot:
         if record.state.dead or record.state.removal_in_progress:
             return Skipped("container", called, "it was being removed")
         if host.get("AutoRemove"):
-            return Skipped("container", called, "it goes when it stops (--rm)")
+            return Skipped("container", called, "it is removed when it stops (--rm)")
         if "com.docker.swarm.task.id" in (record.config.get("Labels") or {}):
-            return Skipped("container", called, "it is a task of a swarm's service")
+            return Skipped("container", called, "it is a swarm task")
         store = self._stores.get(record.driver)
         if store is None:
-            return Skipped("container", called, f"its storage driver {record.driver} can't be read", damaged=True)
+            return Skipped("container", called, f"its storage driver {record.driver} is not supported", damaged=True)
         return Container(
             id=name,
             name=called,

@@ -27,7 +27,7 @@ def each_of(kind: Kind, names: Iterable[str], read: Callable[[str], T | Skipped]
         try:
             each = read(name)
         except (ShoalError, OSError) as error:
-            left.append(Skipped(kind, name, f"its record can't be read: {error}", damaged=True))
+            left.append(Skipped(kind, name, f"failed to read its record: {error}", damaged=True))
             continue
         if isinstance(each, Skipped):
             left.append(each)

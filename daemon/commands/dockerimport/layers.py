@@ -75,7 +75,7 @@ class Overlay2Layer:
         try:
             root = os.open(self._files, os.O_PATH | os.O_DIRECTORY)
         except OSError as error:
-            raise InvalidArgument(f"the files of a layer can't be read: {error}") from None
+            raise InvalidArgument(f"failed to read the files of a layer: {error}") from None
         try:
             for part in self._parts():
                 if part.type == _BYTES:
@@ -95,7 +95,7 @@ class Overlay2Layer:
                         raise InvalidArgument(f"{self._around} has a line of an unknown kind")
                     yield part
         except (OSError, EOFError, zlib.error, msgspec.MsgspecError) as error:
-            raise InvalidArgument(f"{self._around} can't be read: {error}") from None
+            raise InvalidArgument(f"failed to read {self._around}: {error}") from None
 
 
 def _content(root: int, part: _Part) -> Iterator[bytes]:

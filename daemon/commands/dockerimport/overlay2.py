@@ -52,7 +52,7 @@ class Overlay2:
         except FileNotFoundError:
             return found
         except (ShoalError, OSError) as error:
-            left.append(Skipped("image", "repositories.json", f"names of images can't be read: {error}", damaged=True))
+            left.append(Skipped("image", "repositories.json", f"failed to read the image names: {error}", damaged=True))
             return found
         for ids in (named.repositories or {}).values():
             for reference, image in ids.items():

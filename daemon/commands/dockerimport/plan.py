@@ -11,7 +11,7 @@ import msgspec
 from daemon.commands.dockerimport.containers import in_order
 from daemon.commands.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
 
-HERE = "it is there already"
+HERE = "it already exists"
 T = TypeVar("T", Volume, Network, Container)
 
 
@@ -80,7 +80,7 @@ def _images(source: Source, there: Existing, left: list[Skipped]) -> list[tuple[
             continue
         free = [tag for tag in image.tags if tag not in there.tags]
         left += [
-            Skipped("image", tag, "the name belongs to another image there")
+            Skipped("image", tag, "another image already has this name")
             for tag in image.tags
             if there.tags.get(tag, image.id) != image.id
         ]

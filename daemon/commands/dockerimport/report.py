@@ -61,7 +61,7 @@ def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
     """The objects taken over, and the others: a line for each reason. Pure."""
     counts = [(sum(each == kind for each, _ in done), kind) for kind in KINDS]
     came = ", ".join(f"{count} {kind}{'s' * (count != 1)}" for count, kind in counts if count)
-    lines = [f"came over: {came or 'nothing'}"]
+    lines = [f"imported: {came or 'nothing'}"]
     for damaged, verb in ((False, "skipped"), (True, "failed")):
         reasons: dict[str, list[str]] = {}
         for each in left:

@@ -31,7 +31,7 @@ class Engine:
         kind, self._path, _ = split_host(host)
         self._host = host
         if kind != "unix":
-            raise InvalidArgument(f"{host}: both engines must be on this host, and asked through their unix sockets")
+            raise InvalidArgument(f"{host}: both engines must be on this host, and be addressed by their unix sockets")
 
     def get(self, path: str, **query: Any) -> Any:
         """The response's JSON. Raises the engine's refusal by its kind of error, and Unavailable."""
@@ -81,7 +81,7 @@ class Engine:
                 connection.sock.settimeout(timeout_s)
             yield connection
         except (OSError, http.client.HTTPException) as error:
-            raise Unavailable(f"no daemon answers at {self._host}: {error}") from None
+            raise Unavailable(f"cannot connect to the daemon at {self._host}: {error}") from None
         finally:
             connection.close()
 

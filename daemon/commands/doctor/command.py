@@ -45,7 +45,7 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--json", action="store_true", help="print JSON")
     given = parser.parse_args(list(words))
     if os.geteuid():
-        raise InvalidArgument("needs to be run as root, to see ports, firewalls and certificates")
+        raise InvalidArgument("must be run as root, to check ports, firewalls and certificates")
     config, findings = _configured(given.config_file, given.data_root)
     if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
         findings.append(fault("kernel", *reason.split(": ", 1)))
@@ -65,9 +65,9 @@ def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
         return daemon_config.load(flags), []
     except InvalidArgument as error:
         config = Config(data_root=Path(data_root)) if data_root else Config()
-        hint = "put it right: shoald --validate tells whether it is"
+        hint = "correct the settings, and check them with shoald --validate"
         why = error.message.replace("\n", "; ")
-        return config, [fault("settings", f"shoald can't start with them: {why}", hint)]
+        return config, [fault("settings", f"shoald cannot start with these settings: {why}", hint)]
 
 
 async def examine(config: Config, host_given: str) -> list[Finding]:
@@ -83,7 +83,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         process = hostfacts.lock_holder(config.data_root)
         findings.append(_silent(path, error.message, process, wanted=bool(host_given)))
     else:
-        findings.append(ok("daemon", f"shoald {about.server_version} answers at {path}"))
+        findings.append(ok("daemon", f"shoald {about.shoal_version or about.server_version} responds at {path}"))
         config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
         process = hostfacts.lock_holder(config.data_root)
     in_swarm = about is not None and about.swarm.local_node_state != "inactive"
@@ -150,7 +150,7 @@ def _socket(config: Config, given: str) -> str:
     hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
     path = next((address for kind, address, _ in hosts if kind == "unix"), "")
     if not path:
-        raise InvalidArgument(f"{given}: only a unix socket can be asked")
+        raise InvalidArgument(f"{given}: this command supports only unix sockets")
     return path
 
 
@@ -159,8 +159,8 @@ def _silent(path: str, why: str, process: int, *, wanted: bool) -> Finding:
     if process:
         return fault(
             "daemon",
-            f"shoald runs (process {process}), and does not answer at {path}: {why}",
-            f"-H names another socket; if it hangs: kill -USR1 {process}, and its log names the file that says why",
+            f"shoald is running (process {process}), but does not respond at {path}: {why}",
+            f"pass -H if it uses another socket. If it hangs, kill -USR1 {process} writes a stack dump; see its log",
         )
     level = fault if wanted else warning
-    return level("daemon", f"no shoald answers at {path}: {why}", "systemctl start shoald, or shoald install")
+    return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoald install")

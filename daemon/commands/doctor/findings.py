@@ -40,7 +40,7 @@ def fault(about: str, what: str, hint: str) -> Finding:
 def as_text(findings: Sequence[Finding]) -> str:
     """A line for each."""
     return "\n".join(
-        f"{each.level:<9}{each.about}: {each.what}" + (f". Cure: {each.hint}" if each.hint else "") for each in findings
+        f"{each.level:<9}{each.about}: {each.what}" + (f". Hint: {each.hint}" if each.hint else "") for each in findings
     )
 
 

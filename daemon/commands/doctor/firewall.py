@@ -94,7 +94,7 @@ def judge(found: Sequence[BaseChain], *, running: bool, wanted: Collection[str])
         findings += (
             _forward(base_chain, running=running) if base_chain.hook == "forward" else _input(base_chain, wanted)
         )
-    yield from findings or [ok("firewall", "no rules of others are in the way")]
+    yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
 
 
 def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
@@ -109,19 +109,19 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
         if running and not base_chain.zoned and not any(called.startswith(OWN) for called in chain.calls()):
             yield fault(
                 "firewall",
-                f"{name} refuses packets of containers, and shoald could not make a way through it",
-                "shoald's log says why, at 'another program's firewall'",
+                f"{name} drops container traffic, and shoald failed to add its rule there",
+                "search shoald's log for \"another program's firewall\"",
             )
         return
     if any(link in text for text, _ in chain.rules for link in LINKS):
         return  # the operator has thought of the port
     level = warning if any(text.endswith("accept") for text, _ in chain.rules) else fault
-    yield level("firewall", f"{name} refuses packets that are forwarded, those of containers too", _hint(foreign_chain))
+    yield level("firewall", f"{name} drops forwarded packets, including those of containers", _hint(foreign_chain))
 
 
 def _hint(foreign_chain: ForeignChain) -> str:
     rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain} iifname"
-    return f"""{rule} '"shoal*"' accept, the same with oifname, and both for "br-*": the bridges of containers"""
+    return f"""{rule} '"shoal*"' accept; repeat with oifname, and both with "br-*", to allow the container bridges"""
 
 
 def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
@@ -132,7 +132,7 @@ def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
         yield warning(
             "firewall",
             f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, "
-            "refuses packets to this host, and no rule names "
+            "drops incoming packets, and no rule allows "
             f"{', '.join(closed)}: other nodes may not reach this one",
-            "let these ports in from the other nodes",
+            "open these ports to the other nodes",
         )

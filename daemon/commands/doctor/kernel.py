@@ -31,18 +31,18 @@ class Feature(msgspec.Struct, frozen=True):
 
 
 FEATURES = (
-    Feature("overlayfs, for the files of containers,", "overlay", "OVERLAY_FS"),
+    Feature("overlayfs (for container file systems)", "overlay", "OVERLAY_FS"),
     Feature("bridges", "bridge", "BRIDGE"),
-    Feature("veth pairs, the links of containers,", "veth", "VETH"),
+    Feature("veth (for container networking)", "veth", "VETH"),
     Feature("nftables", "nf_tables", "NF_TABLES"),
-    Feature("nftables' address translation", "nft_nat", "NFT_NAT"),
-    Feature("nftables' masquerading", "nft_masq", "NFT_MASQ"),
-    Feature("VXLAN, for the networks of swarms,", "vxlan", "VXLAN", swarm=True),
-    Feature("nftables' numgen, by which swarms balance,", "nft_numgen", "NFT_NUMGEN", swarm=True),
+    Feature("nftables NAT", "nft_nat", "NFT_NAT"),
+    Feature("nftables masquerading", "nft_masq", "NFT_MASQ"),
+    Feature("VXLAN (for overlay networks)", "vxlan", "VXLAN", swarm=True),
+    Feature("nftables numgen (for load balancing)", "nft_numgen", "NFT_NUMGEN", swarm=True),
 )
 ENCRYPTION = (
-    Feature("ESP, for encrypted networks,", "esp4", "INET_ESP", swarm=True),
-    Feature("XFRM, for encrypted networks,", "xfrm_user", "XFRM_USER", swarm=True),
+    Feature("ESP (for encrypted networks)", "esp4", "INET_ESP", swarm=True),
+    Feature("XFRM (for encrypted networks)", "xfrm_user", "XFRM_USER", swarm=True),
 )
 
 
@@ -69,28 +69,28 @@ def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Findin
     for feature, state in states.items():
         if state is False:
             level = warning if feature.swarm and not in_swarm else fault
-            yield level("kernel", f"{kernel.release} has not got {feature.what} now", _hint(kernel, feature))
+            yield level("kernel", f"{kernel.release} lacks {feature.what}", _hint(kernel, feature))
     if not kernel.seccomp:
         yield fault(
             "kernel",
-            f"{kernel.release} can't filter system calls (seccomp)",
-            "take a kernel with CONFIG_SECCOMP_FILTER, or start shoald with --seccomp-profile unconfined",
+            f"{kernel.release} lacks seccomp filters",
+            "use a kernel with CONFIG_SECCOMP_FILTER, or start shoald with --seccomp-profile unconfined",
         )
     if all(states.values()) and kernel.seccomp:
-        yield ok("kernel", f"{kernel.release} has all that containers{' and swarms' if in_swarm else ''} need")
+        yield ok("kernel", f"{kernel.release} supports containers{' and swarms' if in_swarm else ''}")
     elif None in states.values():
         unknown = ", ".join(feature.module for feature, state in states.items() if state is None)
-        yield ok("kernel", f"{kernel.release} does not tell whether it has {unknown}")
+        yield ok("kernel", f"cannot determine whether {kernel.release} has {unknown}")
 
 
 def _hint(kernel: Kernel, feature: Feature) -> str:
     if kernel.options is not None and kernel.options.get(feature.option) == "m":
         if kernel.loadable is None:
-            return "its modules are not on the disk: reboot if the kernel was upgraded, else install them"
-        return f"install the rest of its modules (module {feature.module})"
+            return "its modules are missing: reboot if the kernel was upgraded, or install them"
+        return f"install the package with the kernel module {feature.module}"
     if kernel.options is None:
-        return f"install the rest of its modules (module {feature.module})"
-    return f"take a kernel that was built with CONFIG_{feature.option}"
+        return f"install the package with the kernel module {feature.module}"
+    return f"use a kernel built with CONFIG_{feature.option}"
 
 
 def read_options(text: str) -> dict[str, str]:

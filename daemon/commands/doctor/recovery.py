@@ -16,8 +16,8 @@ def judge(losses: Losses) -> Iterator[Finding]:
         running = sum(each.running for each in losses.unknown)
         yield warning(
             "records",
-            f"{len(losses.unknown)} containers are in no record ({running} of them run): they were left alone",
-            "shoald recover lists them, and removes those that you name",
+            f"{len(losses.unknown)} containers have no record ({running} running), and were not touched",
+            "list them with shoald recover, and remove them with shoald recover --remove ID",
         )
 
 
@@ -27,7 +27,7 @@ def _rebuilt(each: Rebuilt) -> Iterator[Finding]:
         yield warning(
             "records",
             f"{what}; something may be missing, so nothing unknown is removed",
-            "look whether containers, images or volumes are missed; then: shoald recover --remove-all",
+            "check for missing containers, images and volumes, then run shoald recover --remove-all",
         )
     elif each.kept:
-        yield ok("records", f"{what}; nothing is missing, and the old file can go: {each.kept}")
+        yield ok("records", f"{what}; nothing is missing, and you can delete the old file: {each.kept}")

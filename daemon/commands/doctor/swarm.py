@@ -52,14 +52,14 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         yield warning(
             "raft",
             f"a Raft log was set aside, and still holds a swarm's secrets and root key: {path}",
-            f"once the swarm has all that you need: rm {path}*",
+            f"when you no longer need it: rm {path}*",
         )
     match swarm.local_node_state:
         case "inactive":
-            yield ok("swarm", "this host is in none")
+            yield ok("swarm", "this host is not part of a swarm")
             return
         case "locked":
-            yield fault("swarm", "this manager is locked since it was started", "docker swarm unlock")
+            yield fault("swarm", "this manager is locked (autolock)", "docker swarm unlock")
             return
         case "active":
             if swarm.error:
@@ -67,8 +67,8 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         case state:
             yield fault(
                 "swarm",
-                f"this node takes no part in its swarm ({state}): {swarm.error or 'no manager took it on yet'}",
-                "see below whether its managers can be reached; one that was removed has to leave and join again",
+                f"this node is not active in its swarm ({state}): {swarm.error or 'no manager has accepted it yet'}",
+                "check below that its managers are reachable. A removed node must leave and join again",
             )
     names = {node.id: node.description.hostname or node.id for node in facts.nodes}
     yield from _managers(facts, names)
@@ -76,8 +76,8 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
     if facts.check is not None and facts.check.network_lag:
         yield warning(
             "network",
-            f"this node's networks are {facts.check.network_lag} entries behind what its managers said",
-            "shoald debug network-check repairs them, and says what can't be",
+            f"this node's networks are {facts.check.network_lag} Raft entries behind the managers",
+            "run shoald debug network-check to repair them and list any failures",
         )
     if facts.check is not None:
         yield from datapath.judge(facts.check.peers)
@@ -92,7 +92,7 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
         yield warning(
             "managers",
             f"this host is busy: {busy:.1f} s to connect to any manager",
-            "top shows who uses its processors; ask again once it is quieter",
+            "check the CPU usage with top, and try again when the load is lower",
         )
     count, silent = len(facts.reached), [each for each in facts.reached if each.took_s is None or each.node_id in mute]
     for each in facts.reached:
@@ -100,42 +100,42 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
         if each.took_s is None:
             yield fault(
                 "managers",
-                f"{name} can't be reached: {each.why}",
-                "see whether its shoald runs, and whether a firewall closes that port",
+                f"{name} is unreachable: {each.why}",
+                "check that its shoald is running, and that no firewall blocks that port",
             )
         elif each.node_id in mute:
             yield fault(
                 "managers",
-                f"{name} takes connections, and does not answer the one that leads",
-                "docker info there may say why. kill -USR1 has its shoald write what it waits for; then restart it",
+                f"{name} accepts connections, but does not respond to the leader",
+                "check docker info there. Get a stack dump of its shoald with kill -USR1, then restart it",
             )
         elif each.took_s > SLOW_S and not busy:
             yield warning(
                 "managers",
                 f"{name} is slow: {each.took_s:.1f} s to connect",
-                "managers belong where they reach one another quickly: demote this one, promote a nearer node",
+                "managers need low latency: demote this one, and promote a closer node",
             )
     lost = count - len(silent) <= count // 2
     if facts.refused or (lost and count):
         yield fault(
             "managers",
-            f"nothing of the swarm can be changed: {facts.refused or 'no majority of its managers can be reached'}",
+            f"the swarm cannot accept changes: {facts.refused or 'it has lost its quorum of managers'}",
             _quorum_hint(count, lost=lost),
         )
     elif count and count % 2 == 0:
         yield warning(
             "managers",
-            f"there are {count}: no more of them may be lost than of {count - 1}",
-            "promote or demote one: docker node promote, docker node demote",
+            f"{count} managers tolerate no more failures than {count - 1}",
+            "use an odd number: docker node promote, docker node demote",
         )
     elif not silent:
-        yield ok("managers", f"{count} of {count} can be reached")
+        yield ok("managers", f"{count} of {count} are reachable")
     for member in facts.check.managers if facts.check is not None else ():
         if member.heard and member.behind > BEHIND:
             yield warning(
                 "managers",
-                f"the one at {member.addr} is {member.behind} changes behind",
-                "look at its disk and its processor: it can't keep up",
+                f"the manager at {member.addr} is {member.behind} Raft entries behind",
+                "check its disk latency and CPU load",
             )
 
 
@@ -145,7 +145,8 @@ def _quorum_hint(count: int, *, lost: bool) -> str:
         return "most managers accept connections and may have a leader: run shoald doctor on each of them"
     return (
         f"bring managers back, {count // 2 + 1} of {count} are needed; check on their own hosts whether they run, as "
-        "this host may be cut off. Only if they are lost for good: docker swarm init --force-new-cluster on one that "
+        "this host may be cut off. Only if they are lost permanently: docker swarm init --force-new-cluster on one "
+        "that "
         "is left"
     )
 
@@ -163,7 +164,7 @@ def _own_delay(facts: SwarmFacts) -> float:
 def _judged(facts: SwarmFacts) -> Iterator[Finding]:
     """What the managers find wrong. `_managers` has tried the managers itself."""
     if facts.problems is None:
-        yield warning("tasks", "the running shoald can't judge them", "start it anew: it is of an older release")
+        yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
         return
     problems = [each for each in facts.problems if each.about != "managers"]
     for each in problems:
@@ -172,9 +173,9 @@ def _judged(facts: SwarmFacts) -> Iterator[Finding]:
     about = {each.about for each in problems}
     if "nodes" not in about:
         count = len(facts.nodes)
-        yield ok("nodes", f"all {count} are ready" if count > 1 else "the only one is ready")
+        yield ok("nodes", f"all {count} are ready" if count > 1 else "the only node is ready")
     if "tasks" not in about:
-        yield ok("tasks", "all run, or have begun to")
+        yield ok("tasks", "all are running or starting")
 
 
 def _clocks(check: NodeCheck | None, names: dict[str, str]) -> Iterator[Finding]:
@@ -189,8 +190,8 @@ def _clocks(check: NodeCheck | None, names: dict[str, str]) -> Iterator[Finding]
         side = "ahead of" if ahead_ms > 0 else "behind"
         yield level(
             "clocks",
-            f"that of {name} is {abs(ahead_ms) / 1000:.1f} s {side} the leading manager's",
-            "let both follow the same time servers (chrony, systemd-timesyncd)",
+            f"the clock of {name} is {abs(ahead_ms) / 1000:.1f} s {side} the leader's",
+            "synchronize both with the same NTP servers (chrony, systemd-timesyncd)",
         )
     if offsets and not wrong:
-        yield ok("clocks", f"within {max(map(abs, offsets.values())) / 1000:.2f} s of the leading manager's")
+        yield ok("clocks", f"within {max(map(abs, offsets.values())) / 1000:.2f} s of the leader's")

@@ -51,7 +51,7 @@ class DaemonClient:
                 response = connection.getresponse()
                 body = response.read()
             except TimeoutError:
-                raise Unavailable(f"no answer in {timeout_s:.0f} s") from None
+                raise Unavailable(f"no response within {timeout_s:.0f} s") from None
             except OSError as error:
                 raise Unavailable(error.strerror or str(error)) from None
         if response.status != 200:
@@ -111,7 +111,7 @@ async def _reach(peer: RemoteManager) -> Reached:
         async with asyncio.timeout(CONNECT_S):
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
     except (OSError, ValueError) as error:
-        why = f"no answer in {CONNECT_S:.0f} s" if isinstance(error, TimeoutError) else str(error)
+        why = f"no response within {CONNECT_S:.0f} s" if isinstance(error, TimeoutError) else str(error)
         return Reached(peer.node_id, peer.addr, None, why)
     took_s = time.monotonic() - began
     writer.close()

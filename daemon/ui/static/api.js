@@ -15,7 +15,7 @@ async function answered(path, options = {}) {
     answer = await fetch(path, { ...options, headers: { ...HEADERS, ...options.headers } });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Refused(0, "Nobody answers: has the page's server ended?");
+    throw new Refused(0, "The web UI server does not respond. Is it still running?");
   }
   if (answer.ok) return answer;
   let message = answer.statusText;

@@ -14,7 +14,7 @@ export function words(text) {
 export function ports(text) {
   return text.split(/[\s,]+/).filter(Boolean).map((each) => {
     const found = /^(?:(\d{1,5}):)?(\d{1,5})(?:\/(tcp|udp|sctp))?$/.exec(each);
-    if (!found) throw new Error(`${each} is no port: 8080:80 publishes port 80 of the container as 8080`);
+    if (!found) throw new Error(`Invalid port ${each}. Example: 8080:80 publishes port 80 of the container as 8080`);
     return [Number(found[1] ?? 0), Number(found[2]), found[3] ?? "tcp"];
   });
 }
@@ -23,7 +23,7 @@ export function ports(text) {
 export function mounts(text) {
   return lines(text).map((each) => {
     const [source, target, mode] = each.split(":");
-    if (!target?.startsWith("/")) throw new Error(`${each} is no mount: data:/var/lib/data mounts the volume data`);
+    if (!target?.startsWith("/")) throw new Error(`Invalid mount ${each}. Example: data:/var/lib/data mounts the volume data`);
     return { Type: source.startsWith("/") ? "bind" : "volume", Source: source, Target: target, ReadOnly: mode === "ro" };
   });
 }
@@ -103,7 +103,7 @@ export function create(_, kind) {
       doing(button, make);
     },
   }, row("name", "Name", line({ required: ofSwarm })), row("image", "Image", line({ required: true, placeholder: "nginx:alpine" })),
-  row("command", "Command (the image's, if empty)", line()), ofSwarm && row("replicas", "Tasks", el("input", { type: "number", min: 0, value: 1, required: true })),
+  row("command", "Command (optional)", line()), ofSwarm && row("replicas", "Tasks", el("input", { type: "number", min: 0, value: 1, required: true })),
   row("published", "Ports", line({ placeholder: "8080:80, 53:53/udp" })), row("network", "Network", network),
   row("environment", "Environment", area("NAME=value")), row("volumes", "Volumes and directories", area("data:/var/lib/data")), button))) };
 }

@@ -9,7 +9,7 @@ export class Events {
     this.model = model;
     this.latest = null;
     this.list = el("ol.events", { "aria-live": "polite", "aria-relevant": "additions" });
-    this.none = el("p.quiet", null, "Nothing since you opened this page.");
+    this.none = el("p.quiet", null, "No events since you opened this page.");
     this.element = el("div", null, this.none, this.list);
   }
 

@@ -72,7 +72,7 @@ export function sure(title, lines, verb) {
 }
 
 /** A button that removes an object after a question. `then` follows. */
-export function removing(name, path, then, { words = "It can't be brought back.", values = {}, text = "Remove…" } = {}) {
+export function removing(name, path, then, { words = "This cannot be undone.", values = {}, text = "Remove…" } = {}) {
   const button = el("button", { type: "button", "aria-label": `Remove ${name}…`, click: () => doing(button, async () => {
     if (!await sure(`Remove ${name}`, [el("p", null, words)], "Remove")) return;
     await remove(path, values);

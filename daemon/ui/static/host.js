@@ -26,7 +26,7 @@ export function host({ model, readOnly }) {
     fill(head, el("p.path", null, model.alone === null && el("a", { href: "#/" }, "Swarm"), model.alone === null && " / ", "Host"),
       el("h1", null, info.Name),
       el(`p.verdict${failed.length ? ".bad" : ".good"}`, { role: "status" },
-        el("b", null, failed.length ? `${plural(failed.length, "container")} failed` : "All is well"), " ",
+        el("b", null, failed.length ? `${plural(failed.length, "container")} failed` : "No problems"), " ",
         el("span", null, `${running} of ${plural(disk.Containers.length, "container")} running · ${info.NCPU} CPUs, ${bytes(info.MemTotal)} of ` +
           `memory · Shoal ${info.ShoalVersion}`)),
       model.alone && !/not a swarm manager\. Use/.test(model.alone) && el("p.quiet", null, model.alone));
@@ -38,15 +38,15 @@ export function host({ model, readOnly }) {
         [...new Set(each.Ports.filter((port) => port.PublicPort).map((port) => `${port.PublicPort} → ${port.PrivatePort}`))].join(", "),
         bytes(each.SizeRw ?? 0),
         gone(named(each), `containers/${each.Id}`, true, { values: { force: "true" },
-          words: each.State === "running" ? "It runs, and will be ended. Its files are lost." : "Its files are lost." })]), { empty: "No containers." }));
-    fill(images, table("Images", ["Image", "Made", "Size", "Used by", ""], disk.Images.map((each) => [
+          words: each.State === "running" ? "It is running, and will be killed. Its files will be deleted." : "Its files will be deleted." })]), { empty: "No containers." }));
+    fill(images, table("Images", ["Image", "Created", "Size", "Used by", ""], disk.Images.map((each) => [
       each.RepoTags?.join(", ") || `${each.RepoDigests?.[0]?.split("@")[0] ?? ""} (no tag)`, before(each.Created), bytes(each.Size),
       each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
       gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), { values: { force: "true" } })]), { empty: "No images." }));
     fill(volumes, table("Volumes", ["Volume", "Driver", "Size", "Used by", ""], disk.Volumes.map((each) => [
       each.Name, each.Driver, bytes(Math.max(0, each.UsageData?.Size ?? 0)),
       each.UsageData?.RefCount > 0 ? plural(each.UsageData.RefCount, "container") : "nobody",
-      gone(each.Name, `volumes/${each.Name}`, !(each.UsageData?.RefCount > 0), { words: "Its data are lost." })]), { empty: "No volumes." }));
+      gone(each.Name, `volumes/${each.Name}`, !(each.UsageData?.RefCount > 0), { words: "Its data will be deleted." })]), { empty: "No volumes." }));
     fill(networks, table("Networks", ["Network", "Driver", "Scope", "Subnet", ""], nets.map((each) => [
       each.Name, each.Driver, each.Scope, (each.IPAM?.Config ?? []).map((pool) => pool.Subnet).join(", "),
       gone(each.Name, `networks/${each.Id}`, ![...BUILT_IN, "docker_gwbridge"].includes(each.Name) && !each.Ingress)])));
@@ -62,7 +62,7 @@ export function host({ model, readOnly }) {
       const lines = going.length ? [el("p", null, `${plural(going.length, name)} would be removed:`),
         el("ul.going", null, going.slice(0, 50).map((line) => el("li", null, line)), going.length > 50 && el("li", null, "…"))]
         : [el("p", null, "Nothing would be removed.")];
-      if (!await sure(`Remove unused ${kind}`, lines, going.length ? "Remove" : "All right") || !going.length) return;
+      if (!await sure(`Remove unused ${kind}`, lines, going.length ? "Remove" : "OK") || !going.length) return;
       await change(`${kind}/prune`, { filters: JSON.stringify(filters) });
       await load();
     }) }, "Remove unused…");

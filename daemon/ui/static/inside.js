@@ -49,7 +49,7 @@ export function inside(place, shell, { readOnly }) {
     for (const values of [cpu, memory]) values.splice(0, values.length - POINTS);
     const net = Object.values(now.networks ?? {}).reduce((sum, each) => [sum[0] + each.rx_bytes, sum[1] + each.tx_bytes], [0, 0]);
     use.replaceChildren(
-      chart("Processor", cpu, `${(cpu.at(-1) ?? 0).toFixed(1)} %`, 100),
+      chart("CPU", cpu, `${(cpu.at(-1) ?? 0).toFixed(1)} %`, 100),
       chart("Memory", memory, bytes(memory.at(-1)), 0),
       facts([["Processes", String(now.pids_stats?.current ?? 0)], ["Network", `${bytes(net[0])} in, ${bytes(net[1])} out`]]));
   }
@@ -57,7 +57,7 @@ export function inside(place, shell, { readOnly }) {
   measure();
   look();
   return {
-    element: el("div.inside", null, !readOnly && open, screen, section("Use", use), section("Processes", processes)),
+    element: el("div.inside", null, !readOnly && open, screen, section("Usage", use), section("Processes", processes)),
     close: () => {
       clearTimeout(timer);
       stop.abort();

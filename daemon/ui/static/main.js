@@ -40,7 +40,7 @@ function draw() {
   const touched = model.taken();
   view?.update(touched);
   link.className = model.lost ? "lost" : "live";
-  link.textContent = model.lost ? "The engine does not answer" : context.readOnly ? "Live, read-only" : "Live";
+  link.textContent = model.lost ? "The engine does not respond" : context.readOnly ? "Live, read-only" : "Live";
   if (model.lost) versionLoaded = false; // the daemon may come back as another release
   else if (!versionLoaded) loadVersion();
 }
@@ -73,7 +73,7 @@ async function follow() {
     } catch (error) {
       if (error instanceof Refused && error.status === 401) return stranger(error.message);
     }
-    model.lost = "The page's server does not answer.";
+    model.lost = "The web UI server does not respond.";
     later();
     await new Promise((go) => setTimeout(go, AGAIN_MS));
   }
@@ -83,7 +83,7 @@ function stranger(message) {
   view?.close?.();
   view = null;
   link.textContent = "";
-  content.replaceChildren(el("div.stranger", { role: "alert" }, el("h1", null, "This link opens nothing"), el("p", null, message)));
+  content.replaceChildren(el("div.stranger", { role: "alert" }, el("h1", null, "Cannot open the web UI"), el("p", null, message)));
 }
 
 async function begin() {

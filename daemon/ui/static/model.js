@@ -8,22 +8,22 @@ const READINGS = 60; // of a node's use: five minutes
 
 /** Kinds of tasks, each with a colour and a shape of its own (marks.js). */
 export const KINDS = {
-  running: "runs",
-  starting: "is starting",
-  waiting: "waits",
+  running: "running",
+  starting: "starting",
+  waiting: "waiting",
   failed: "failed",
-  leaving: "is stopping, or out of sight",
-  done: "is done",
+  leaving: "stopping or unreachable",
+  done: "completed",
 };
 
 const UPDATES = { updating: "updating", paused: "update paused", rollback_started: "rolling back", rollback_paused: "rollback paused" };
 
 /** Events of managers: an attribute, its value, a tone, and what to say. */
 const MANAGERS = [
-  ["reachability.new", "unreachable", "bad", "can't be reached"],
+  ["reachability.new", "unreachable", "bad", "is unreachable"],
   ["reachability.new", "reachable", "good", "is back"],
-  ["leader.new", "true", "", "leads the swarm"],
-  ["leader.new", "false", "", "leads no more"],
+  ["leader.new", "true", "", "is the leader"],
+  ["leader.new", "false", "", "is no longer the leader"],
 ];
 
 export class Model {
@@ -188,7 +188,7 @@ export class Model {
   /** In a word. */
   stateOf(task) {
     if (this.kind(task) !== "leaving") return task.state;
-    return this.#seen(task.node) ? "stopping" : "out of sight";
+    return this.#seen(task.node) ? "stopping" : "unreachable";
   }
 
   #seen(id) {
@@ -261,7 +261,7 @@ export class Model {
       const { counts, wanted, short, reason } = this.standing(service);
       const update = updateOf(service);
       if (!update && !short) continue;
-      const text = `${service.Name}: ${update ? update.words : `${counts.running} of ${wanted} tasks run`}`;
+      const text = `${service.Name}: ${update ? update.words : `${counts.running} of ${wanted} tasks running`}`;
       found.push({ tone: "busy", text, why: update ? "" : reason, id: service.ID, href: `#/service/${service.ID}` });
     }
     return found;

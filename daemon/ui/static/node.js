@@ -12,7 +12,7 @@ const CHOICES = { active: "takes tasks", pause: "keeps its tasks, takes no new o
 export function node({ model, readOnly }, id) {
   const [head, use, tasks, about] = [el("div"), el("div"), el("div"), el("div")];
   const choice = el("select", null, Object.entries(CHOICES).map(([value, words]) => el("option", { value }, `${value}: ${words}`)));
-  const labels = el("textarea", { rows: 3, spellcheck: "false", placeholder: "name=value, one a line" });
+  const labels = el("textarea", { rows: 3, spellcheck: "false", placeholder: "name=value, one per line" });
 
   async function update(edit) {
     const now = await get(`nodes/${id}`);
@@ -39,18 +39,18 @@ export function node({ model, readOnly }, id) {
     field("Labels", labels, "Save", () => update((spec) => {
       const pairs = labels.value.split("\n").map((line) => line.trim()).filter(Boolean).map((line) => line.split(/=(.*)/s));
       spec.Labels = Object.fromEntries(pairs.map(([name, value]) => [name.trim(), value ?? ""]));
-    }))), section("Use", use), section("Tasks", tasks), section("About", about));
+    }))), section("Usage", use), section("Tasks", tasks), section("About", about));
 
   /** Of the whole host, beside what the tasks reserve. */
   function measure(row) {
     const [reserved, now, before] = [model.reserved(id), model.use(id), model.readings.get(id) ?? []];
     fill(use,
-      now ? [chart("Processor", before.map((each) => 100 * each.cpu), percent(now.cpu), 100),
+      now ? [chart("CPU", before.map((each) => 100 * each.cpu), percent(now.cpu), 100),
         chart("Memory", before.map((each) => each.memory), `${bytes(now.memory)} of ${bytes(row.MemoryBytes)}`, row.MemoryBytes)]
-        : el("p.quiet", null, "This node does not tell what it uses now."),
+        : el("p.quiet", null, "This node is not reporting its usage."),
       facts([
         ["Disk", now?.diskSize ? `${bytes(now.disk)} of ${bytes(now.diskSize)}` : ""],
-        ["Tasks reserve", `${+(reserved.cpus / 1e9).toFixed(2)} of ${+(row.NanoCPUs / 1e9).toFixed(2)} CPUs, ${bytes(reserved.memory)} of memory`],
+        ["Reserved", `${+(reserved.cpus / 1e9).toFixed(2)} of ${+(row.NanoCPUs / 1e9).toFixed(2)} CPUs, ${bytes(reserved.memory)} of memory`],
       ]));
   }
 
@@ -60,14 +60,14 @@ export function node({ model, readOnly }, id) {
     update(touched) {
       const row = model.nodes.get(id);
       if (!row) {
-        if (model.whole) fill(head, el("h1", null, "This node is gone"));
+        if (model.whole) fill(head, el("h1", null, "This node was removed"));
         return;
       }
       if (touched.all || touched.nodes.has(id) || touched.uses.has(id)) measure(row);
       if (!touched.all && !touched.nodes.has(id)) return;
       fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Node"), el("h1", null, row.Name),
         el(`p.verdict${row.State === "ready" ? ".good" : ".bad"}`, { role: "status" }, el("b", null, row.State),
-          row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leads the swarm" : model.silent.has(id) ? " · its manager can't be reached" : ""}`));
+          row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leader" : model.silent.has(id) ? " · its manager is unreachable" : ""}`));
       fill(tasks, taskTable(model, model.tasksOf(model.ofNode, id), { node: false }));
       if (touched.all || touched.objects.has(id)) spot(head, load);
     },

@@ -45,7 +45,7 @@ export function overview({ model, readOnly }) {
     const wanted = shown.flatMap((service, at) => [
       ...(service.Stack && service.Stack !== shown[at - 1]?.Stack ? [heading(service.Stack)] : []), rows.get(service.ID)]);
     if (wanted.length !== body.children.length || wanted.some((row, at) => body.children[at] !== row)) body.replaceChildren(...wanted);
-    if (!shown.length) fill(services, el("p.quiet", null, words ? "No service has such a name." : "No services yet."));
+    if (!shown.length) fill(services, el("p.quiet", null, words ? "No service matches the filter." : "No services yet."));
     else if (services.firstChild !== list) services.replaceChildren(list);
   }
 
@@ -83,7 +83,7 @@ function verdict(model) {
   const size = `${plural(model.nodes.size, "node")}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
   const busy = troubles.length - bad;
   const head = bad ? `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention`
-    : busy ? `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} on the way` : "All is well";
+    : busy ? `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress` : "No problems";
   return [
     el(`p.verdict${bad ? ".bad" : busy ? ".busy" : ".good"}`, null, el("b", null, head), " ", el("span", null, size)),
     troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, TROUBLES_MAX).map((trouble) =>

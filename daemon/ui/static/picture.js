@@ -115,12 +115,12 @@ export class Picture {
       const tasks = model.tasksOf(model.ofNode, id);
       const running = tasks.filter((task) => model.kind(task) === "running").length;
       const [cpus, kept] = [node.NanoCPUs, reserved.cpus].map((each) => +(each / 1e9).toFixed(2));
-      return [el("a", { href: `#/node/${id}` }, node.Name), model.silent.has(id) ? "out of reach" : node.State, node.Availability,
+      return [el("a", { href: `#/node/${id}` }, node.Name), model.silent.has(id) ? "unreachable" : node.State, node.Availability,
         id === model.leader ? "leader" : node.Role, `${running} of ${tasks.length}`, part(use?.cpu, 1, cpus), kept,
         part(use?.memory, node.MemoryBytes, bytes(node.MemoryBytes)), bytes(reserved.memory),
         part(use?.disk, use?.diskSize, bytes(use?.diskSize))];
     });
-    fill(this.text, table("Nodes", ["Node", "State", "Availability", "Role", "Tasks run", "CPUs used", "reserved", "Memory used",
+    fill(this.text, table("Nodes", ["Node", "State", "Availability", "Role", "Running tasks", "CPUs used", "reserved", "Memory used",
       "reserved", "Disk used"], rows));
   }
 }
@@ -175,10 +175,10 @@ class Tile {
   #label(node, tasks) {
     const leads = node.ID === this.model.leader;
     const silent = this.model.silent.has(node.ID);
-    const state = node.State !== "ready" ? node.State : silent ? "out of reach" : node.Availability !== "active" ? node.Availability : "";
+    const state = node.State !== "ready" ? node.State : silent ? "unreachable" : node.Availability !== "active" ? node.Availability : "";
     const role = leads ? "leader" : node.Role === "manager" ? "manager" : "";
     const running = tasks.filter((task) => task.kind === "running").length;
-    const words = `${node.Name}: ${state || "ready"}${role ? `, ${role}` : ""}, ${running} of ${plural(tasks.length, "task")} run`;
+    const words = `${node.Name}: ${state || "ready"}${role ? `, ${role}` : ""}, ${running} of ${plural(tasks.length, "task")} running`;
     this.measure();
     if (this.shown === words) return;
     this.shown = words;
@@ -208,6 +208,6 @@ function bar(name, used, reserved) {
   return el("span.bar", { title: `${name}: ${words}` }, el("small", null, name), track);
 }
 
-export const legend = () => el("ul.legend", { "aria-label": "What the marks mean" },
+export const legend = () => el("ul.legend", { "aria-label": "Legend" },
   Object.entries(KINDS).map(([kind, words]) => el("li", null, mark(kind), words)),
   el("li.bars-only", null, meter(1), "used"), el("li.bars-only", null, el("span.track", null, el("i.whole")), "reserved"));

@@ -21,9 +21,9 @@ export function payloads({ readOnly }) {
       }
     }
     const rows = [...secrets.map((each) => ["secret", each]), ...configs.map((each) => ["config", each])];
-    fill(list, table("Secrets and configs", ["Name", "Kind", "Made", "Used by", ""], rows.map(([what, { ID, Spec, CreatedAt }]) => [
+    fill(list, table("Secrets and configs", ["Name", "Kind", "Created", "Used by", ""], rows.map(([what, { ID, Spec, CreatedAt }]) => [
       Spec.Name, what, before(Date.parse(CreatedAt) / 1000), users.get(ID)?.join(", ") ?? "nobody",
-      !readOnly && !users.has(ID) ? removing(Spec.Name, `${what}s/${ID}`, load) : ""]), { empty: "No secrets and configs." }));
+      !readOnly && !users.has(ID) ? removing(Spec.Name, `${what}s/${ID}`, load) : ""]), { empty: "No secrets or configs." }));
   }
 
   async function make() {
@@ -36,7 +36,7 @@ export function payloads({ readOnly }) {
   fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Secrets and configs"), el("h1", null, "Secrets and configs"));
   spot(head, load);
   return { title: "Secrets and configs", close() {}, update() {}, element: el("div.detail", null, head, section("Secrets and configs", list),
-    !readOnly && section("A new one", el("form.create", { submit: (event) => {
+    !readOnly && section("New secret or config", el("form.create", { submit: (event) => {
       event.preventDefault();
       doing(button, make);
     } }, el("label", null, el("span", null, "Kind"), kind), el("label", null, el("span", null, "Name"), name),

@@ -42,11 +42,11 @@ export function service({ model, readOnly }, id) {
       ["Labels", Object.entries(found.Spec.Labels ?? {}).map(([name, value]) => `${name}=${value}`).join(", ")],
       ["Scaled", found.LastScaling && scaled(found.LastScaling)],
       ["Next run", found.NextRun && new Date(found.NextRun).toLocaleString("en-GB")],
-      ["Made", moment(Date.parse(found.CreatedAt) / 1000)],
+      ["Created", moment(Date.parse(found.CreatedAt) / 1000)],
     ]));
     const rows = found.PreviousSpec ? differences(found.PreviousSpec, found.Spec) : [];
     fill(changes, table("What the last update changed", ["Setting", "Before", "Now"], rows,
-      { empty: "It was never updated, or nothing is different." }));
+      { empty: "The service was never updated, or its last update changed nothing." }));
     spec.textContent = JSON.stringify(found.Spec, null, 2);
     if (first) element.append(section("Log", output.element));
     await loadHttp();
@@ -90,7 +90,7 @@ export function service({ model, readOnly }, id) {
 
   const element = el("div.detail", null, head,
     !readOnly && el("div.actions", null, scaling, updating, anew, back,
-      removing("the service", `services/${id}`, async () => { location.hash = "#/"; }, { words: "Its tasks end. Volumes stay." })),
+      removing("the service", `services/${id}`, async () => { location.hash = "#/"; }, { words: "Its tasks will be stopped. Volumes are kept." })),
     section("Tasks", tasks), http, section("About", about), section("Last update", changes),
     el("details", null, el("summary", null, "Specification"), spec));
 
@@ -101,7 +101,7 @@ export function service({ model, readOnly }, id) {
     update(touched) {
       const row = model.services.get(id);
       if (!row) {
-        if (model.whole) fill(head, el("h1", null, "This service is gone"));
+        if (model.whole) fill(head, el("h1", null, "This service was removed"));
         return;
       }
       if (touched.all || touched.services.has(id)) draw(row);
@@ -114,7 +114,7 @@ export function service({ model, readOnly }, id) {
     const [update, trouble] = [updateOf(row), model.troubleOf(row)];
     fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Service"), el("h1", null, row.Name),
       el(`p.verdict${trouble ? ".bad" : short ? ".busy" : ".good"}`, { role: "status" },
-        el("b", null, `${counts.running} of ${wanted} tasks run`), trouble && el("span", null, trouble.What)),
+        el("b", null, `${counts.running} of ${wanted} tasks running`), trouble && el("span", null, trouble.What)),
       trouble ? [trouble.Why && el("p.why", null, trouble.Why), trouble.Cure && el("p.cure", null, trouble.Cure)]
         : short > 0 && reason && !update && el("p.why", null, reason),
       update && el(`div.progress${update.paused ? ".bad" : ""}`, { role: "status" },
@@ -144,7 +144,7 @@ function scaled({ At, Before, After, Reason }) {
 /** Tasks with their node and state. */
 export function taskTable(model, tasks, { node = true } = {}) {
   const sorted = tasks.sort((one, other) => model.taskName(one).localeCompare(model.taskName(other), "en", { numeric: true }));
-  return table("Tasks", ["Task", "State", ...(node ? ["Node"] : []), "Since", "Why"], sorted.slice(0, 500).map((task) => [
+  return table("Tasks", ["Task", "State", ...(node ? ["Node"] : []), "Since", "Reason"], sorted.slice(0, 500).map((task) => [
     el("a", { href: `#/task/${task.id}` }, model.taskName(task)),
     el("span.state", { title: KINDS[model.kind(task)] }, mark(model.kind(task)), model.stateOf(task)),
     ...(node ? [task.node ? el("a", { href: `#/node/${task.node}` }, model.nodes.get(task.node)?.Name ?? task.node) : "none yet"] : []),

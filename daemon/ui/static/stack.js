@@ -18,7 +18,7 @@ export function stack({ model, readOnly }, given = "") {
   const [head, plan, services] = [el("div"), el("div", { role: "status" }), el("div")];
   const name = el("input", { required: true, pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*", value: known, readonly: Boolean(known), autocomplete: "off" });
   const file = el("textarea.file", { rows: 16, spellcheck: "false", "aria-label": "Compose file", wrap: "off", readonly: readOnly });
-  const [looking, deploying] = ["See what would change", "Deploy"].map((text) => el("button", { type: "submit" }, text));
+  const [looking, deploying] = ["Preview changes", "Deploy"].map((text) => el("button", { type: "submit" }, text));
   const here = () => [...model.services.values()].filter((each) => each.Stack === (known || name.value));
 
   async function deploy() {

@@ -25,7 +25,7 @@ export function task(context, id) {
       el("b", null, status.State), ` ${status.Err ?? status.Message ?? ""}`));
     fill(about, facts([
       ["Node", found.NodeID ? el("a", { href: `#/node/${found.NodeID}` }, where) : "none yet"],
-      ["Shall be", found.DesiredState],
+      ["Desired state", found.DesiredState],
       ["Image", image(found.Spec.ContainerSpec?.Image)],
       ["Exit code", status.ContainerStatus?.ExitCode || null],
       ["Container", container?.slice(0, 12)],

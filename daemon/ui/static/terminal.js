@@ -13,10 +13,10 @@ export function terminal(place) {
   const view = el("pre.screen", { "aria-hidden": "true" });
   // Phones show their keyboard for something to write in; Tab belongs to the shell, so Shift+Tab leaves for the frame, from
   // which both ways are open.
-  const input = el("textarea.keys", { "aria-label": "Terminal: Shift and Tab leave it", tabindex: -1, autocapitalize: "off", autocomplete: "off",
+  const input = el("textarea.keys", { "aria-label": "Terminal: press Shift+Tab to leave", tabindex: -1, autocapitalize: "off", autocomplete: "off",
     spellcheck: "false", rows: 1 });
   const heard = el("div.hidden", { role: "log" });
-  const element = el("div.terminal", { tabindex: 0, role: "group", "aria-label": "Terminal: Enter goes in",
+  const element = el("div.terminal", { tabindex: 0, role: "group", "aria-label": "Terminal: press Enter to type",
     click: () => !String(getSelection()) && input.focus(),
     keydown: (event) => {
       if (event.target !== element || event.key !== "Enter") return;
@@ -72,7 +72,7 @@ export function terminal(place) {
       later();
     });
     socket.addEventListener("close", () => {
-      screen.write("\r\n[the shell has ended]\r\n");
+      screen.write("\r\n[the shell has exited]\r\n");
       screen.cursor = false;
       input.disabled = true;
       later();

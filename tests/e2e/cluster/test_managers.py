@@ -170,7 +170,7 @@ def test_a_join_is_no_success_before_the_node_can_work(three: Lab) -> None:
     three.partition(["w1"], [first])
     told = worker.bad("swarm", "join", "--token", token, f"{three.host(follower).address}:2377").err
     assert "Timeout was reached before node was joined" in told
-    assert f"the leader is at {three.host(first).address}" in told or "can't be reached" in told
+    assert f"the leader is at {three.host(first).address}" in told or "is unreachable" in told
     state = ("info", "--format", "{{.Swarm.LocalNodeState}}")
     assert worker.ok(*state) == "pending"
     three.heal()

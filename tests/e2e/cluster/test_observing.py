@@ -152,10 +152,10 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
         await told_alike(
             three,
             {
-                ("tasks", "crashes"): "crashes exits with 3 ",
-                ("tasks", "imageless"): "imageless can't get its image 127.0.0.1:1/absent:1, ",
-                ("tasks", "waits"): "waits lacks 1 task",
-                ("tasks", "stuck"): "stuck exits with 3 ",
+                ("tasks", "crashes"): "crashes exits with code 3 ",
+                ("tasks", "imageless"): "imageless cannot pull its image 127.0.0.1:1/absent:1, ",
+                ("tasks", "waits"): "waits is missing 1 task",
+                ("tasks", "stuck"): "stuck exits with code 3 ",
                 ("updates", "stuck"): "stuck: update paused",
                 ("disk", "w1"): "The disk of w1 is 9",
             },
@@ -164,7 +164,7 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
         def looped() -> str | None:
             """What is listed while a task runs, or is about to: between two tasks there is none to tell it."""
             said = cli(three).ok("service", "ps", "--no-trunc", "--format", "{{.Error}}", "crashes")
-            return said if re.search(r'^"exits with 3 .*, \d+ times in \d+ \w+"$', said, re.MULTILINE) else None
+            return said if re.search(r'^"exits with code 3 .*, \d+ times in \d+ \w+"$', said, re.MULTILINE) else None
 
         said = until(looped, timeout_s=30, what="the crash loop to be listed")
         assert '"task: non-zero exit (3)"' in said.splitlines()
@@ -233,7 +233,7 @@ def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
         status, found = doctor(three, others[1])
         assert status == 1
         assert any(f"manager {victim} at" in text for text in found["managers"])
-        assert not any("can be changed" in text for text in found["managers"])
+        assert not any("cannot accept changes" in text for text in found["managers"])
         status, found = doctor(three, victim)
         assert (status, list(found)) == (1, ["daemon"])
     finally:
@@ -246,8 +246,8 @@ def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
     until(lambda: leader(three, "m1") is None, timeout_s=30, what="m1 to be without a leader")
     status, found = doctor(three, "m1")
     assert status == 1
-    assert [text.partition(":")[0] for text in found["managers"]][-1] == "nothing of the swarm can be changed"
-    assert sum("can't be reached" in text for text in found["managers"]) == 2
+    assert [text.partition(":")[0] for text in found["managers"]][-1] == "the swarm cannot accept changes"
+    assert sum("is unreachable" in text for text in found["managers"]) == 2
 
 
 @pytest.mark.thorough
@@ -257,4 +257,4 @@ async def test_page_doctor_and_metrics_tell_the_same_of_a_node_that_comes_and_go
         until(lambda: not settled(three, 4), timeout_s=30, what="w1 to be missed")
         three.start("w1")
         until_settled(three, 4, timeout_s=30)
-    await told_alike(three, {("nodes", "w1"): "Node w1 comes and goes: lost "})
+    await told_alike(three, {("nodes", "w1"): "Node w1 is flapping: down "})

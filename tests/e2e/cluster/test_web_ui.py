@@ -35,10 +35,10 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
         tab = await browser.open(link)
         await tab.until_text("5 nodes, 1 service, 2 tasks running")
         await tab.click("table a", "web")
-        await tab.until_text("2 of 2 tasks run")
+        await tab.until_text("2 of 2 tasks running")
         await tab.fill("input[type=number]", "5")
         await tab.click("button", "Scale")
-        await tab.until_text("5 of 5 tasks run")
+        await tab.until_text("5 of 5 tasks running")
         assert len(swarm.running("web", 5)) == 5
 
         await tab.fill("input[type=text]", "busybox:1.35")
@@ -73,7 +73,7 @@ async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -
     with shown(swarm_lab.socket("m3")) as link:
         tab = await browser.open(link)
         await tab.click("table a", "web")
-        await tab.until_text("3 of 3 tasks run")
+        await tab.until_text("3 of 3 tasks running")
         await tab.fill("input[type=text]", "busybox:1.35")
         await tab.click("button", "Update")
         await tab.until_text("updating, 1 of 3 tasks done")
@@ -97,10 +97,10 @@ async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser)
         tile = f"document.querySelector('a[data-id=\"{node_of(swarm, 'm3')}\"]')"
         await tab.until(f"/CPU: \\d+ % used/.test({tile}?.querySelector('.bar')?.title)")
         swarm_lab.kill("m3")
-        await tab.until_text("Manager m3 can't be reached", 15)
+        await tab.until_text("Manager m3 is unreachable", 15)
         swarm_lab.start("m3")
         await tab.until_text("Manager m3 is back")
-        await tab.until_text("All is well")
+        await tab.until_text("No problems")
         await tab.click("a", "m3")
         await tab.until("/ GB of /.test(document.querySelector('section[aria-label=Use]')?.innerText)")
         assert not tab.complaints

@@ -52,7 +52,7 @@ def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
 
 def test_a_point_that_there_is_not(single: Lab) -> None:
     single.stop("m1")
-    with pytest.raises(LabError, match="SHOAL_CRASH_AT: there is no point 'nowhere'"):
+    with pytest.raises(LabError, match="SHOAL_CRASH_AT: unknown fault point 'nowhere'"):
         single.start("m1", env={faultpoint.VARIABLE: "nowhere"})
 
 

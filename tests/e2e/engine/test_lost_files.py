@@ -154,12 +154,12 @@ def test_containers_that_nothing_describes_run_on_until_an_operator_ends_them(ho
     assert host.run("m1", "cat", f"{DATA}/volumes/data/_data/file").stdout == "kept\n"
     assert "data" in docker.ok("volume", "ls", "-q").split()
 
-    assert f"container {web['Id']} is in no record: runs" in command(host, "recover")
-    assert "containers are in no record (1 of them run)" in command(host, "doctor")
+    assert f"container {web['Id']} has no record: running" in command(host, "recover")
+    assert "containers have no record (1 running)" in command(host, "doctor")
     assert f"removed {web['Id']}" in command(host, "recover", "--remove", web["Id"][:12])
     assert host.run("m1", "kill", "-0", str(web["State"]["Pid"])).returncode != 0
     command(host, "recover", "--remove-all")
-    assert "Nothing is missing, and nothing is unknown." in command(host, "recover")
+    assert "No missing records or unknown containers." in command(host, "recover")
     until(lambda: host.run("m1", "ls", f"{DATA}/containers").stdout == "", timeout_s=8, what="their files to go")
     assert docker.ok("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept"
 

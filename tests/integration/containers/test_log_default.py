@@ -35,4 +35,4 @@ def test_options_that_are_wrong_keep_the_daemon_from_starting(tmp_path: Path) ->
         check=False,
     )
     assert done.returncode == 1
-    assert "the daemon can't run: Invalid syslog format" in done.stderr
+    assert "the daemon failed: Invalid syslog format" in done.stderr

@@ -56,8 +56,8 @@ def test_who_has_a_port_and_who_refuses_packets_is_named(api: Api) -> None:
         status, found = doctor(api)
     assert status == 1
     assert found.keys() == {"ports", "firewall"}
-    assert "2377/tcp is taken by python" in found["ports"][0]
-    assert found["firewall"][0].startswith("fault: inet strict, chain f, refuses packets that are forwarded")
+    assert "2377/tcp is in use by python" in found["ports"][0]
+    assert found["firewall"][0].startswith("fault: inet strict, chain f, drops forwarded packets")
 
 
 def test_a_firewall_that_the_daemon_has_a_way_through_is_no_fault(api: Api) -> None:
@@ -81,4 +81,4 @@ def test_a_daemon_that_hangs_is_reported_from_none(api: Api) -> None:
     finally:
         os.kill(api.pid, signal.SIGCONT)
     assert (status, list(found)) == (1, ["daemon"])
-    assert "does not answer" in found["daemon"][0]
+    assert "does not respond" in found["daemon"][0]

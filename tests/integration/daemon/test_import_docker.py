@@ -111,7 +111,7 @@ def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
         # As it runs, asked where its data root is; that is another place outside of its host.
         command = [sys.executable, "-m", "daemon.main", "import-docker", "--from", "unix:///run/docker.sock"]
         told = lab.run("m1", *command, "-H", f"unix://{images.path}", "--dry-run")
-        assert "would come over: container shop-db-1" in told.stdout, told.stderr
+        assert "would import: container shop-db-1" in told.stdout, told.stderr
         compose("stop", "--timeout", "0")
         root = data_root(lab)
         before = sorted((path, path.lstat().st_mtime_ns) for path in root.rglob("*"))
@@ -119,7 +119,7 @@ def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
             assert imported(images, root, program=("-c", KILLED, name))[0] == -9
         status, output = imported(images, root)
         assert status == 0, output
-        assert "came over: nothing" in imported(images, root)[1]
+        assert "imported: nothing" in imported(images, root)[1]
         assert sorted((path, path.lstat().st_mtime_ns) for path in root.rglob("*")) == before, "only read"
 
     containers = images.ok("GET", "/containers/json", all=1)

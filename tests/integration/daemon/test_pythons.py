@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from base.chrooted import LATE_IMPORT
+from daemon import VERSION
 from lab.paths import ROOT, TOOLS
 from lab.wait import until
 from tests.integration.shoald import running
@@ -55,7 +56,9 @@ def smoke_test(python: Path, shoald: list[str], directory: Path) -> None:
     with running(*flags, python=python, checkout=directory) as found:
         api = found.at("1.44")
         doctor = [*inside(api), f"--wd={directory}", *shoald, "doctor", "-H", f"unix://{api.path}"]
-        assert "ok       containers: " in run(*doctor)
+        findings = run(*doctor)
+        assert "ok       containers: " in findings
+        assert f"daemon: shoald {VERSION} responds" in findings, "its own version, not the Docker release of its API"
         api.ok("POST", "/containers/" + api.run("victim") + "/kill")
         assert "ServerVersion" in run(*inside(api), sys.executable, "-c", VISIT, key_link(api))
         assert "shoal_" in run(*inside(api), "curl", "-sf", "--noproxy", "*", "http://127.0.0.1:9323/metrics")

@@ -56,7 +56,11 @@ def test_reload(tmp_path: Path) -> None:
         assert "settings=mtu" in log.read_text()
         file.write_text('{"labels": ["no-value"]}')
         os.kill(api.pid, signal.SIGHUP)
-        until(lambda: "configuration not reloaded" in log.read_text(), timeout_s=10, what="the daemon to refuse it")
+        until(
+            lambda: "failed to reload the configuration" in log.read_text(),
+            timeout_s=10,
+            what="the daemon to refuse it",
+        )
         assert api.ok("GET", "/info")["Labels"] == ["rack=2"]
         assert len(events(api, event=["reload"])) == 1
 
@@ -66,8 +70,8 @@ def test_the_daemon_tells_what_it_is_doing(tmp_path: Path) -> None:
     with running() as api:
         os.kill(api.pid, signal.SIGUSR1)
         log = api.path.with_name("log")
-        until(lambda: "doing path=" in log.read_text(), timeout_s=10, what="the daemon to say where")
-        path = Path(log.read_text().partition("doing path=")[2].split()[0])
+        until(lambda: "stack dump path=" in log.read_text(), timeout_s=10, what="the daemon to say where")
+        path = Path(log.read_text().partition("stack dump path=")[2].split()[0])
         assert path.stat().st_mode & 0o777 == 0o600
         told = path.read_text()
         assert "_serve (main.py:" in told

@@ -122,15 +122,15 @@ async def test_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> N
 
     with shown(page_api.path) as link:
         tab = await browser.open(link)
-        await tab.until_text("All is well")
+        await tab.until_text("No problems")
         await tab.click("a", "shop")
-        await tab.until_text("1 of 1 tasks run")
+        await tab.until_text("1 of 1 tasks running")
         await tab.fill("input[type=number]", "3")
         await tab.click("button", "Scale")
-        await tab.until_text("3 of 3 tasks run")
+        await tab.until_text("3 of 3 tasks running")
         assert replicas() == 3
         await tab.click("button", "Roll back")
-        await tab.until_text("1 of 1 tasks run")
+        await tab.until_text("1 of 1 tasks running")
         assert replicas() == 1
         await tab.click("table a", "shop.1")
         await tab.until_text("Memory")
@@ -142,18 +142,18 @@ async def test_all_of_it_by_keyboard(page_api: Api, browser: Browser) -> None:
     """Goes on with the service of the test before."""
     with shown(page_api.path) as link:
         tab = await browser.open(link)
-        await tab.until_text("All is well")
+        await tab.until_text("No problems")
         await tab.tab_to("shop")
         await tab.press("Enter")
-        await tab.until_text("1 of 1 tasks run")
-        await tab.tab_to("To the content")
+        await tab.until_text("1 of 1 tasks running")
+        await tab.tab_to("Skip to content")
         await tab.press("Enter")
         assert await tab.run("document.activeElement.id") == "content"
-        await tab.until_text("1 of 1 tasks run")  # still the same view
+        await tab.until_text("1 of 1 tasks running")  # still the same view
         await tab.tab_to("Tasks")
         await tab.type("2")  # what is there is selected, and replaced
         await tab.press("Enter")
-        await tab.until_text("2 of 2 tasks run")
+        await tab.until_text("2 of 2 tasks running")
         await tab.tab_to("shop.2")
         await tab.press("Enter")
         await tab.until_text("Memory")
@@ -183,11 +183,11 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
     page_api.ok("POST", "/services/create", spec | {"Labels": labels})
     with shown(page_api.path) as link:
         tab = await browser.open(link)
-        await tab.until_text("All is well")
+        await tab.until_text("No problems")
         await tab.click("a", "busy")
         await tab.until_text("from 1 to 2 tasks at")
         await tab.until_text("2 to 3 tasks are allowed")
-        await tab.until_text("2 of 2 tasks run")
+        await tab.until_text("2 of 2 tasks running")
         now = page_api.ok("GET", "/services/busy")
         now["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["V=2"]
         page_api.ok("POST", f"/services/{now['ID']}/update", now["Spec"], version=now["Version"]["Index"])
@@ -226,14 +226,14 @@ async def test_page_doctor_and_api_tell_the_same_problem(page_api: Api, browser:
     page_api.ok("POST", "/services/create", spec)
     with shown(page_api.path) as link:
         tab = await browser.open(link)
-        await tab.until_text("broken exits with 3", timeout_s=30)
+        await tab.until_text("broken exits with code 3", timeout_s=30)
         (found,) = page_api.ok("GET", "/swarm/troubles")
         assert (found["About"], found["Name"]) == ("tasks", "broken")
         status, told = doctor(page_api)
         assert (status, len(told["tasks"])) == (1, 1)
-        assert told["tasks"][0].startswith("fault: broken exits with 3")
+        assert told["tasks"][0].startswith("fault: broken exits with code 3")
         page_api.ok("DELETE", "/services/broken")
-        await tab.until_text("All is well")
+        await tab.until_text("No problems")
         assert page_api.ok("GET", "/swarm/troubles") == []
 
 
@@ -266,7 +266,7 @@ async def test_a_stack_is_deployed_changed_and_removed(
         await tab.until_text("colour")  # the CLI's complaint
         tab.complaints.clear()  # the browser notes the refusal, too
         await tab.fill("textarea", SHOP)
-        await tab.click("button", "See what would change")
+        await tab.click("button", "Preview changes")
         await tab.until_text("service store_web would be made")
         assert replicas() == {}
         await tab.click("button", "Deploy")
@@ -275,7 +275,7 @@ async def test_a_stack_is_deployed_changed_and_removed(
 
         await tab.until("document.querySelector('textarea')?.value.includes('replicas: 2')")
         await tab.fill("textarea", SHOP.replace("replicas: 2", "replicas: 1"))
-        await tab.click("button", "See what would change")
+        await tab.click("button", "Preview changes")
         await tab.until_text("Replicas: 2 -> 1")
         await tab.click("button", "Deploy")
         await tab.until_text("Deployed.")
@@ -298,7 +298,7 @@ async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> 
         await tab.fill("form label:nth-of-type(2) input", "busybox")
         await tab.fill("form label:nth-of-type(3) input", "sleep 1000")
         await tab.click("button", "Create")
-        await tab.until_text("1 of 1 tasks run")
+        await tab.until_text("1 of 1 tasks running")
         assert page_api.ok("GET", "/services/made")["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"] == [
             "sleep",
             "1000",
@@ -316,7 +316,7 @@ async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> 
         assert secret["Spec"]["Name"] == "word"
         await tab.click("td button", "Remove…")
         await tab.click("dialog button", "Remove")
-        await tab.until_text("No secrets and configs.")
+        await tab.until_text("No secrets or configs.")
 
         await tab.click("nav a", "This host")
         await tab.click("a", "New container…")
@@ -341,7 +341,7 @@ async def test_read_only(page_api: Api, browser: Browser) -> None:
         await other.until_text("Live, read-only")
         async with Browser() as stranger:
             third = await stranger.open(link)
-            await third.until_text("This link has been used, or is too old")
+            await third.until_text("This login link has expired or was already used")
 
 
 NAME, ADDRESS = "page.example", "10.77.0.1"

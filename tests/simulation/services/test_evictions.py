@@ -89,7 +89,7 @@ def test_a_blocked_drain_says_why_and_proceeds_at_its_deadline(swarm: Scenario, 
     problems = {each.what: each.why for each in swarm.run(swarm.control.problems())}
     assert task.status.err.startswith(f"its node is drained, but {reason}")
     assert report.leaving[0].reason.startswith(reason)
-    assert problems["The drain of host-n1 waits for web"].startswith(reason)
+    assert problems["The drain of host-n1 is waiting for web"].startswith(reason)
     swarm.wait(10)
     assert "n1" not in swarm.nodes()
 

@@ -35,7 +35,7 @@ def test_each_reason_of_the_scheduler_has_a_hint() -> None:
         ("No such image: busybox:latest (no route to host)", "build or load busybox on a manager"),
         ("task: non-zero exit (3)", "docker service logs web"),
         ("task: non-zero exit (137): out of memory", "--limit-memory"),
-        ("no port is left to publish for tcp, from 1 to 2", "publish ports of your choice"),
+        ("no port is left to publish for tcp, from 1 to 2", "choose the published ports yourself"),
     ],
 )
 def test_the_hint_names_what_to_type(reason: str, told: str) -> None:

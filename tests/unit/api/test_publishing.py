@@ -50,7 +50,7 @@ def test_an_address_at_which_nothing_could_answer_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="only TCP ports can be published on IPv6 addresses"):
         publishing.check(dns)
     publishing.check(msgspec.structs.replace(dns, labels={"shoal.publish.53": "2001:db8::5,10.0.0.5"}))
-    with pytest.raises(InvalidArgument, match=r"port 80 would not answer at 2001:db8::5"):
+    with pytest.raises(InvalidArgument, match=r"port 80 would not respond at 2001:db8::5"):
         check_mesh({"shoal.mesh": "local", "shoal.publish.80": "2001:db8::5"})
     check_mesh({"shoal.mesh": "local", "shoal.publish.80": "eth1"})
 

@@ -48,12 +48,12 @@ def test_each_option_is_that_of_docker_run() -> None:
 @pytest.mark.parametrize(
     ("name", "value", "why"),
     [
-        ("privilege", "true", "is unknown: there are privileged, devices"),
+        ("privilege", "true", "is unknown: expected one of privileged, devices"),
         ("privileged", "yes", "'yes' is neither true nor false"),
-        ("devices", "ttyUSB0", "no device: /dev/ttyUSB0"),
-        ("devices", "/dev/sda:/dev/xvda:rx", "no device"),
-        ("shm-size", "much", "no size: 64m"),
-        ("pid", "container:x", "not host"),
+        ("devices", "ttyUSB0", "not a device (examples: /dev/ttyUSB0"),
+        ("devices", "/dev/sda:/dev/xvda:rx", "not a device"),
+        ("shm-size", "much", "not a size (example: 64m)"),
+        ("pid", "container:x", "the only value is host"),
     ],
 )
 def test_a_wrong_option_is_refused_with_what_would_be_right(name: str, value: str, why: str) -> None:

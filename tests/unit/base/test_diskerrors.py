@@ -26,14 +26,12 @@ def test_a_full_disk_is_named_with_its_room(home: Path) -> None:
     for error in (full(), full(str(home / "layers/x")), full("relative")):
         assert diskerrors.describe(error).startswith(f"no space left on {home} (")
         assert diskerrors.describe(error).endswith("B free, see docker system df)")
-    assert diskerrors.describe(full("/proc/gone/x")).startswith("the disk of /proc/gone/x fails")
+    assert diskerrors.describe(full("/proc/gone/x")).startswith("disk error on /proc/gone/x")
 
 
 def test_a_read_only_and_a_failing_disk(home: Path) -> None:
     assert diskerrors.describe(OSError(errno.EROFS, "Read-only file system")) == f"the disk of {home} is read-only"
-    assert (
-        diskerrors.describe(OSError(errno.EIO, "Input/output error")) == f"the disk of {home} fails: Input/output error"
-    )
+    assert diskerrors.describe(OSError(errno.EIO, "Input/output error")) == f"disk error on {home}: Input/output error"
 
 
 def test_other_errors_are_none_of_the_disk() -> None:

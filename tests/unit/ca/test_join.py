@@ -278,7 +278,7 @@ async def test_a_worker_token_holder_can_not_name_itself_a_manager() -> None:
             connection = channel(addr, proof, manager.identity.root_pem)
             try:
                 message = IssueCertificateRequest(csr_pem=certs.request(key))
-                with pytest.raises(Unauthorized, match=f"signer may not give the role '{unit}'"):
+                with pytest.raises(Unauthorized, match=f"signer may not issue the role '{unit}'"):
                     await call(connection, CA_ISSUE, message, timeout=5)
             finally:
                 await connection.close(None)

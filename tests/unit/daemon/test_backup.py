@@ -93,12 +93,12 @@ async def test_what_can_not_be_trusted_is_refused(tmp_path: Path) -> None:
 
 def test_the_commands_say_what_is_wrong(tmp_path: Path) -> None:
     key = tmp_path / "key"
-    for content, said in ((b"short", "less than 8 bytes"), (SECRET, "no manager's state")):
+    for content, said in ((b"short", "less than 8 bytes"), (SECRET, "no manager state")):
         key.write_bytes(content)
         with pytest.raises(errors.ShoalError, match=said):
             run_backup(["--offline", "--data-root", str(tmp_path), "--key-file", str(key), str(tmp_path / "b")])
-    with pytest.raises(errors.Unavailable, match="does not answer"):
+    with pytest.raises(errors.Unavailable, match="cannot connect"):
         run_backup(["-H", f"unix://{tmp_path}/s", "--key-file", str(key), str(tmp_path / "b")])
     (tmp_path / "b").write_bytes(b"something else")
-    with pytest.raises(errors.InvalidArgument, match="not a backup"):
+    with pytest.raises(errors.InvalidArgument, match="not a shoald backup"):
         run_restore(["--data-root", str(tmp_path / "n"), "--key-file", str(key), str(tmp_path / "b")])

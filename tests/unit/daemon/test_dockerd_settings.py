@@ -41,7 +41,7 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("settings", "words"),
     [
-        ({"iptables": False}, "rules of the host's firewall"),
+        ({"iptables": False}, "need firewall rules"),
         ({"storage-driver": "zfs"}, "overlayfs"),
         ({"selinux-enabled": True}, "SELinux"),
         ({"builder": {"Entitlements": {"network-host": False}}}, "network-host: False is unsupported"),
@@ -53,8 +53,11 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
             "a path",
         ),
         ({"default-network-opts": {"overlay": {"a": "b"}}}, "overlay: only bridge and macvlan networks"),
-        ({"default-network-opts": {"bridge": {"com.docker.network.driver.mtu": 1400}}}, "must be an object of texts"),
-        ({"default-network-opts": {"bridge": "mtu"}}, "must be an object of texts"),
+        (
+            {"default-network-opts": {"bridge": {"com.docker.network.driver.mtu": 1400}}},
+            "must be an object with string values",
+        ),
+        ({"default-network-opts": {"bridge": "mtu"}}, "must be an object with string values"),
         ({"default-ulimits": {"nofile": {"Name": "nofile", "Soft": 5, "Hard": 3}}}, "soft limit"),
         ({"default-ulimits": {"files": {"Soft": 5, "Hard": 6}}}, "invalid ulimit type: files"),
         ({"default-ulimits": {"nofile": {"Soft": "1024", "Hard": 2048}}}, "Soft is '1024', and must be a whole number"),
@@ -64,7 +67,7 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
         ({"default-ipc-mode": "host"}, "neither private nor shareable"),
         ({"seccomp-profile": "/nowhere.json"}, "/nowhere.json"),
         ({"bip6": "10.0.0.1/8"}, "bip6: "),
-        ({"allow-direct-routing": True}, "published ports alone"),
+        ({"allow-direct-routing": True}, "only published ports"),
         ({"max-concurrent-uploads": 0}, "max-concurrent-uploads: must be at least 1"),
         ({"ip": "here"}, "ip: "),
         ({"proxies": {"ftp-proxy": "x"}}, "proxies"),
@@ -169,5 +172,5 @@ def test_defaults_fill_in_what_a_container_leaves_open() -> None:
 
 def test_sockets_of_systemd(tmp_path: Path) -> None:
     assert load(tmp_path, {}, "-H", "fd://").hosts == ("fd://",)
-    with pytest.raises(InvalidArgument, match="all sockets of systemd"):
+    with pytest.raises(InvalidArgument, match="all of systemd's sockets"):
         load(tmp_path, {"hosts": ["fd://3"]})

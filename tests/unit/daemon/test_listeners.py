@@ -62,5 +62,5 @@ async def test_a_port_of_somebody_else_is_refused(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(listeners, "LEAVING_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        with pytest.raises(Conflict, match=f"can't listen on tcp://127.0.0.1:{port}: Address already in use"):
+        with pytest.raises(Conflict, match=f"failed to listen on tcp://127.0.0.1:{port}: Address already in use"):
             await listeners.open_sockets("127.0.0.1", port)

@@ -136,7 +136,7 @@ async def test_a_removal_that_was_interrupted_goes_on(node: Node, monkeypatch: p
 async def test_a_join_that_fails_leaves_nothing(tmp_path: Path) -> None:
     node = Node(tmp_path)
     async with node.up() as membership:
-        with pytest.raises(Unavailable, match="can't listen"):
+        with pytest.raises(Unavailable, match="failed to listen"):
             await membership.init(SwarmInit(listen_addr="192.0.2.1:2377", advertise_addr="192.0.2.1:2377"))
         assert membership.info().local_node_state == "inactive"
     assert not node.directory.exists()
@@ -254,7 +254,7 @@ async def test_an_older_log_is_used_only_when_the_user_says_so(node: Node) -> No
     path.write_bytes(older)
     async with node.up() as membership:
         await until(lambda: membership.info().local_node_state != "pending")
-        assert "raft.db is older than what this manager has agreed to" in membership.info().error
+        assert "raft.db is older than the entries that this manager has acknowledged" in membership.info().error
         assert len(node.engine.boxes) == 2, "an older log does not know the later task"
         await membership.init(SwarmInit(force_new_cluster=True))
         await is_back(membership)

@@ -56,7 +56,7 @@ def test_other_keys_open_nothing(case: str) -> None:
         sessions.open(key, "")
     elif case == "old":
         clock.now += KEY_S
-    with pytest.raises(Forbidden, match="has been used, or is too old"):
+    with pytest.raises(Forbidden, match="has expired or was already used"):
         sessions.open("x" if case == "wrong" else key, "")
 
 
@@ -169,7 +169,7 @@ async def test_nothing_without_a_session(world: World) -> None:
     assert (await world.ask("GET", "/feed"))[0] == 401
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 401
     status, told = await world.ask("POST", "/session", json={"Key": "guess"})
-    assert (status, "each opens the page once" in told["message"]) == (403, True)
+    assert (status, "has expired or was already used" in told["message"]) == (403, True)
 
 
 async def test_a_session_reads_and_changes(world: World, caplog: pytest.LogCaptureFixture) -> None:

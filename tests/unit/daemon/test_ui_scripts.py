@@ -87,7 +87,7 @@ def test_all_is_well() -> None:
 
 def test_what_managers_find_wrong_comes_first() -> None:
     starts = {"Tasks": [RUNNING[0], ["t2", "s", "n2", 2, "preparing", "running", 1115, "its image is being pulled"]]}
-    on_its_way = ["busy", "web: 1 of 2 tasks run", "its image is being pulled"]
+    on_its_way = ["busy", "web: 1 of 2 tasks running", "its image is being pulled"]
     assert problems(BEGIN, starts, {"Whole": True}) == [on_its_way]
     down = {"About": "nodes", "Kind": "node", "ID": "n2", "What": "Node w1 is down", "Why": "heartbeat failure"}
     told = ["bad", "Node w1 is down", "heartbeat failure"]
@@ -196,6 +196,8 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
     assert service["Mode"] == {"Replicated": {"Replicas": 2}}
 
 
-@pytest.mark.parametrize(("call", "why"), [("ports('a:b')", "a:b is no port"), ("mounts('data')", "data is no mount")])
+@pytest.mark.parametrize(
+    ("call", "why"), [("ports('a:b')", "Invalid port a:b"), ("mounts('data')", "Invalid mount data")]
+)
 def test_what_a_form_can_t_take_is_named(call: str, why: str) -> None:
     assert why in run("create.js", f"try {{ it.{call}; }} catch (error) {{ return error.message; }}")

@@ -67,7 +67,7 @@ def test_a_secret_that_can_not_be_filled_in_is_reported_without_its_text() -> No
 def test_an_error_is_text_whatever_the_template_is() -> None:
     with pytest.raises(InvalidArgument) as caught:
         holding(payload("s", b""), payload("c", b"{{.\xff}}", template=True)).files(USING)
-    assert "config app: {{.?}} can't be filled in" in caught.value.message
+    assert "config app: {{.?}} cannot be expanded" in caught.value.message
     caught.value.message.encode()
 
 

@@ -44,7 +44,7 @@ def test_unified_alone_is_used() -> None:
 def test_a_partition_cuts_both_ways_unless_told_otherwise() -> None:
     assert cuts_between(["m1", "m2"], ["w1"]) == [Cut("m1", "w1"), Cut("m2", "w1"), Cut("w1", "m1"), Cut("w1", "m2")]
     assert cuts_between(["m1"], ["w1"], one_way=True) == [Cut("m1", "w1")]
-    with pytest.raises(LabError, match="m1 stands on both sides"):
+    with pytest.raises(LabError, match="m1 is on both sides"):
         cuts_between(["m1"], ["w1", "m1"])
 
 

@@ -37,7 +37,7 @@ def scaled(count: int | None, label: str = WISH, **more: object) -> Service:
         ("", "not a range of replicas"),
         ("10-2 cpu=60%", "not a range of replicas"),
         ("0-2 cpu=60%", "not a range of replicas"),
-        ("2-10", "names no use"),
+        ("2-10", "has no cpu or memory target"),
         ("2-10 cpu=0%", "not a cpu or memory target"),
         ("2-10 cpu=120%", "not a cpu or memory target"),
         ("2-10 load=60%", "not a cpu or memory target"),

@@ -37,11 +37,11 @@ def scheduled(mode: ServiceMode = JOB, **labels: str) -> ServiceSpec:
 @pytest.mark.parametrize(
     ("labels", "why"),
     [
-        ({SCHEDULE: "61 * * * *"}, "names no time. Bad minute"),
-        ({SCHEDULE: "* * *"}, "names no time. Wrong number of fields"),
-        ({SCHEDULE: "0 0 30 2 *"}, "names no time"),
+        ({SCHEDULE: "61 * * * *"}, "is not a valid cron schedule. Bad minute"),
+        ({SCHEDULE: "* * *"}, "is not a valid cron schedule. Wrong number of fields"),
+        ({SCHEDULE: "0 0 30 2 *"}, "is not a valid cron schedule"),
         ({SCHEDULE: "@daily", ZONE: "Europe/Nowhere"}, "is not a time zone"),
-        ({SCHEDULE: "@daily", OVERLAP: "maybe"}, "'maybe' is none of skip, queue, replace"),
+        ({SCHEDULE: "@daily", OVERLAP: "maybe"}, "'maybe' is not one of skip, queue, replace"),
         ({MISSED: "run"}, f"label {MISSED} needs {SCHEDULE}"),
     ],
 )
@@ -53,7 +53,7 @@ def test_a_wrong_label_is_refused_with_what_would_be_right(labels: dict[str, str
 
 def test_a_service_whose_runs_never_end_has_no_cron_schedule() -> None:
     forever = service_spec("web", replicas=0)
-    with pytest.raises(InvalidArgument, match="runs have to end"):
+    with pytest.raises(InvalidArgument, match="scheduled tasks must exit"):
         validated(msgspec.structs.replace(forever, labels={SCHEDULE: "@daily"}))
     assert validated(scheduled(ServiceMode(replicated=ReplicatedService(replicas=0)), shoal_schedule="@daily"))
 

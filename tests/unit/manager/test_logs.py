@@ -239,7 +239,7 @@ async def test_an_old_leader_is_named(tmp_path: Path, monkeypatch: pytest.Monkey
                 async for _ in messages:
                     pass
             except errors.NotSupported as error:
-                return "manager m1, which leads, runs a release without them" in error.message
+                return "the leader m1 runs a release without them" in error.message
             return False
 
         await swarm.until(refused)

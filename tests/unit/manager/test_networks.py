@@ -67,7 +67,7 @@ async def test_a_network_gets_the_id_that_its_user_chose() -> None:
     assert made.vni == 4097
     store, _ = new_store()
     await fill(store, made)
-    with pytest.raises(errors.Conflict, match="vxlanid_list 4097 is another network's"):
+    with pytest.raises(errors.Conflict, match="vxlanid_list 4097 is in use by another network"):
         control.check_new(store.view(), msgspec.structs.replace(wish, name="c"))
     for wrong in ("0", "x", "16777216"):
         with pytest.raises(errors.InvalidArgument, match="a number from 1 to 16777215"):

@@ -166,7 +166,7 @@ async def test_page_doctor_and_metrics_hear_the_same_of_a_certificate(tmp_path: 
         await manager.store.update(Component.MANAGER, grow_old)
         await swarm.until(lambda: reader.problems)
         assert reader.problems == manager.problems() == await swarm.first.control().problems()
-        assert [each.what for each in reader.problems] == ["The certificate of w1 has ended, and was not renewed"]
+        assert [each.what for each in reader.problems] == ["The certificate of w1 has expired, and was not renewed"]
         reading.cancel()
 
 

@@ -24,10 +24,10 @@ def test_each_task_that_waits_says_why_and_since_when() -> None:
     found = waiting([runs, nowhere, failed, again, pulls])
     assert [(each.slot, each.reason) for each in found] == [
         (2, "no suitable node (x on 2 nodes)"),
-        (3, "the one before it ended: task: non-zero exit (1); its node has not taken it up yet"),
-        (4, "its image is being pulled, or its container made"),
+        (3, "the previous task ended: task: non-zero exit (1); waiting for its node to accept it"),
+        (4, "pulling the image or creating the container"),
     ]
-    assert found[1].since == failed.status.timestamp, "since the one before it ended"
+    assert found[1].since == failed.status.timestamp, "since the previous task ended"
     assert "docker service logs" in found[1].hint, "what helped the one before it helps it, too"
 
 
@@ -43,7 +43,7 @@ def test_a_task_that_is_started_no_more_says_so() -> None:
     (only,) = waiting([failed, done, scaled_away])
     assert (only.task_id, only.reason) == (
         failed.id,
-        "its restart policy starts it no more: task: non-zero exit (1)",
+        "its restart policy allows no further restart: task: non-zero exit (1)",
     )
     assert "docker service update --force" in only.hint
 
@@ -56,7 +56,7 @@ def test_a_task_that_fails_again_and_again_is_counted_from_its_first_failure() -
     again = make.task(service, 1, state=TaskState.READY, on="n1", at=1_301, created=1_300)
     again = msgspec.structs.replace(again, failures=14, failing_since=100 * NS)
     (found,) = waiting([failed, again])
-    assert found.reason == "task: non-zero exit (3); started again 14 times in 20 min"
+    assert found.reason == "task: non-zero exit (3); restarted 14 times in 20 min"
     assert found.since == 100 * NS
 
 
@@ -66,7 +66,7 @@ def test_an_old_failure_is_not_reported_as_the_reason() -> None:
     on_dead_node = make.task(service, desired=TaskState.SHUTDOWN, at=6)
     new = make.task(service, state=TaskState.PENDING, on="", created=600)
     (found,) = waiting([old, on_dead_node, new])
-    assert (found.reason, found.since, found.hint) == ("the scheduler looks for a node", 600 * NS, "")
+    assert (found.reason, found.since, found.hint) == ("waiting to be scheduled", 600 * NS, "")
 
 
 def test_the_hint_to_restart_keeps_a_task_with_its_local_volume() -> None:

@@ -56,13 +56,13 @@ def said(*items: Task, service: Service | None = None) -> list[str]:
 @pytest.mark.parametrize(
     ("err", "ran_s", "told"),
     [
-        ("task: non-zero exit (3)", 1, "web exits with 3 after 1 s, 14 times in 20 min"),
-        ("task: non-zero exit (3)", None, "web exits with 3 at once, 14 times in 20 min"),
-        ("task: non-zero exit (3)", 0.4, "web exits with 3 at once, 14 times in 20 min"),
-        ("No such image: busybox:latest", None, "web can't get its image busybox, 14 times in 20 min"),
+        ("task: non-zero exit (3)", 1, "web exits with code 3 after 1 s, 14 times in 20 min"),
+        ("task: non-zero exit (3)", None, "web exits with code 3 immediately, 14 times in 20 min"),
+        ("task: non-zero exit (3)", 0.4, "web exits with code 3 immediately, 14 times in 20 min"),
+        ("No such image: busybox:latest", None, "web cannot pull its image busybox, 14 times in 20 min"),
         ("task: unhealthy container", 90, "web becomes unhealthy after 90 s, 14 times in 20 min"),
         ("task: non-zero exit (137): out of memory", 4, "web runs out of memory after 4 s, 14 times in 20 min"),
-        ("starting container failed: no such file", None, "web can't start, 14 times in 20 min"),
+        ("starting container failed: no such file", None, "web fails to start, 14 times in 20 min"),
     ],
 )
 def test_a_service_that_fails_again_and_again_says_how(err: str, ran_s: float | None, told: str) -> None:
@@ -74,7 +74,7 @@ def test_a_service_is_in_problem_while_its_next_task_runs_no_longer_than_the_las
     web = make.service()
     last = ended(web, "task: non-zero exit (3)", at=NOW_S - 30, ran_s=10)
     young, old = (again(web, 5, since_s=100, state=TaskState.RUNNING, at=NOW_S - age) for age in (8, 29))
-    assert said(last, young) == ["web exits with 3 after 10 s, 5 times in 100 s"]
+    assert said(last, young) == ["web exits with code 3 after 10 s, 5 times in 100 s"]
     assert said(last, old) == []
     assert not is_sound(view(web, last, young), web)
 
@@ -82,7 +82,7 @@ def test_a_service_is_in_problem_while_its_next_task_runs_no_longer_than_the_las
 def test_a_service_is_in_problem_between_two_of_its_tasks() -> None:
     web = make.service()
     ends = changed(again(web, 5, since_s=100, state=TaskState.FAILED, at=NOW_S - 1), exit_code=3, timestamp=NOW)
-    assert said(ends) == ["web exits with 3 after 1 s, 5 times in 100 s"]
+    assert said(ends) == ["web exits with code 3 after 1 s, 5 times in 100 s"]
 
 
 def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own() -> None:
@@ -93,7 +93,7 @@ def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own
         return with_reason(view(web, last, task), task, NOW).status.err
 
     waits, runs = (again(web, 5, since_s=100, state=state) for state in (TaskState.READY, TaskState.RUNNING))
-    assert err(waits) == err(runs) == "exits with 3 after 1 s, 5 times in 100 s"
+    assert err(waits) == err(runs) == "exits with code 3 after 1 s, 5 times in 100 s"
     assert err(last) == "task: non-zero exit (3)"
     assert err(changed(waits, err="no suitable node")) == "no suitable node"
     steady = again(web, 5, since_s=100, state=TaskState.RUNNING, at=NOW_S - 60)
@@ -115,7 +115,7 @@ def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own
 def test_what_takes_its_time_is_no_problem(state: TaskState, waited_s: int, bad: bool) -> None:
     web = make.service()
     begun = make.task(web, state=state, created=NOW_S - waited_s, at=NOW_S - waited_s)
-    assert said(begun) == (["web lacks 1 task"] if bad else [])
+    assert said(begun) == (["web is missing 1 task"] if bad else [])
     assert is_sound(view(web, begun), web) == (state is TaskState.RUNNING)
 
 
@@ -124,7 +124,7 @@ def test_a_task_that_no_node_takes_is_reported_at_once_with_its_hint() -> None:
     reason = "no suitable node (scheduling constraints not satisfied on 1 node)"
     task = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S), err=reason)
     (found,) = of_service(view(web, task), web, NOW)
-    assert (found.about, found.what, found.why) == ("tasks", "web lacks 1 task", reason)
+    assert (found.about, found.what, found.why) == ("tasks", "web is missing 1 task", reason)
     assert "docker node update --label-add zone=a NODE" in found.hint
 
 
@@ -148,11 +148,11 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
     (found,) = nodes(well, down, silent=["n2"])
     assert (found.id, found.what, found.why) == ("n2", "Node host-n2 is down", "heartbeat failure")
     (found,) = nodes(well, silent=["n1"])
-    assert (found.about, found.what) == ("managers", "Manager host-n1 can't be reached")
+    assert (found.about, found.what) == ("managers", "Manager host-n1 is unreachable")
     (found,) = nodes(well, usages={"n1": NodeUsage(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})
     assert (found.about, found.what) == ("disk", "The disk of host-n1 is 99% full")
     assert nodes(well, usages={"n1": NodeUsage(disk_bytes=93 * 2**30, disk_size=100 * 2**30)}) == []
-    assert [each.what for each in judge(view(well), [], Observations(""), NOW)] == ["No manager leads"]
+    assert [each.what for each in judge(view(well), [], Observations(""), NOW)] == ["The swarm has no leader"]
 
 
 def test_a_node_that_comes_and_goes_is_reported_while_it_is_there() -> None:
@@ -161,7 +161,7 @@ def test_a_node_that_comes_and_goes_is_reported_while_it_is_there() -> None:
         down_history.look([down if number % 2 else up], NOW - (600 - 100 * number) * NS)
     down_history.look([up], NOW)
     (found,) = nodes(up, down_history=down_history.times)
-    assert found.what == "Node host-n1 comes and goes: lost 3 times in 8 min"
+    assert found.what == "Node host-n1 is flapping: down 3 times in 8 min"
     assert judge(view(up), [], Observations("n1", down_history=down_history.times), NOW + 3600 * NS) == []
 
 

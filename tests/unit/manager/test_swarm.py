@@ -136,7 +136,7 @@ async def test_a_taken_port_is_said_and_leaves_nothing_running(tmp_path: Path) -
         founding = init_cluster(swarm._spec, taken, CLOCK)
         manager = Manager(ManagerConfig(tmp_path / "x", taken, taken), founding.identity, CLOCK, founding=founding)
         (tmp_path / "x").mkdir()
-        with pytest.raises(errors.Unavailable, match="can't listen on"):
+        with pytest.raises(errors.Unavailable, match="failed to listen on"):
             await manager.run(asyncio.Event())
 
 
@@ -152,7 +152,7 @@ async def test_of_two_managers_one_is_demoted_and_one_goes_on(tmp_path: Path, wh
         await other.control().update_node(which, replace(node.spec, role="worker"), node.meta.version)
         await swarm.until(lambda: "worker" in heard)
         # Its own manager, which may not have heard of it, or have ended by now, must not certify it a manager again.
-        with pytest.raises(errors.Unavailable, match=r"is to be a worker|can't be reached"):
+        with pytest.raises(errors.Unavailable, match=r"now has the role worker|is unreachable"):
             await renew(host.addr, host.identity)
         assert (await renew(other.addr, host.identity)).role == "worker"
         await host.stop_manager()

@@ -190,4 +190,4 @@ async def test_a_node_that_does_not_call_is_named(world: World, monkeypatch: pyt
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
     monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)  # as an older release
     status, told = await world.get("top")
-    assert (status, "node w1 does not call" in told["message"]) == (503, True)
+    assert (status, "node w1 did not connect back" in told["message"]) == (503, True)

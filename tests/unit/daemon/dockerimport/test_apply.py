@@ -127,7 +127,7 @@ def test_everything_comes_once(engine: Engine, source: DataRoot) -> None:
     assert (engine.home / "volumes/db/rows").read_text() == "many"
     assert (engine.home / "id0/upper/written").read_text() == "here"
     assert [each["name"] for each in engine.containers.values()] == ["web"]
-    assert "is stopped here" in out.getvalue()
+    assert "was imported as stopped" in out.getvalue()
     again = carried(engine, source)
     assert (again.done, again.failed) == ([], [])
 

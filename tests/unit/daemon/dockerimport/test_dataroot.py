@@ -56,12 +56,12 @@ def test_what_does_not_come_over_has_a_reason(tmp_path: Path) -> None:
     docker.container(tmp_path, "web.1", image, "d" * 64, Config=labels)
     left = DataRoot(tmp_path).read().left
     assert {each.name: each.why for each in left} == {
-        "plugged": "its driver keeps it: rclone",
-        "/odd/name": "its driver keeps it: nfs",
+        "plugged": "it belongs to a volume plugin: rclone",
+        "/odd/name": "it belongs to a volume plugin: nfs",
         "web": "it belongs to a swarm",
         "x": "it was being removed",
-        "passing": "it goes when it stops (--rm)",
-        "web.1": "it is a task of a swarm's service",
+        "passing": "it is removed when it stops (--rm)",
+        "web.1": "it is a swarm task",
     }
     assert not any(each.damaged for each in left)
 

@@ -43,9 +43,9 @@ def test_what_is_there_is_skipped_and_names_stay_with_their_images() -> None:
     plan = planned(source, there, KINDS)
     assert plan.lines() == []
     assert summary([], plan.left).splitlines() == [
-        "came over: nothing",
-        "skipped: image app:latest: the name belongs to another image there",
-        "skipped: image app:1, volume db, container web: it is there already",
+        "imported: nothing",
+        "skipped: image app:latest: another image already has this name",
+        "skipped: image app:1, volume db, container web: it already exists",
         "skipped: image 1 without a name: no container uses them",
     ]
     assert planned(source, Existing(), ["volume"]).lines() == ["volume db"]

@@ -27,7 +27,7 @@ def test_the_summary_has_a_line_for_each_reason() -> None:
     left = [Skipped("volume", f"{number}", "there") for number in range(10)]
     left.append(Skipped("container", "web", "no room", damaged=True))
     assert summary([("image", "a"), ("container", "x"), ("container", "y")], left).splitlines() == [
-        "came over: 1 image, 2 containers",
+        "imported: 1 image, 2 containers",
         f"skipped: {', '.join(f'volume {number}' for number in range(8))} and 2 more: there",
         "failed: container web: no room",
     ]

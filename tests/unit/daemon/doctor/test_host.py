@@ -38,7 +38,12 @@ def test_nothing_is_wrong_with_a_host_that_is_well() -> None:
 @pytest.mark.parametrize(
     ("host", "level", "what", "hint"),
     [
-        (replace(WELL, cgroups=Cgroups(0, frozenset(), swap_limit=False)), Level.FAULT, "none are mounted", "mount"),
+        (
+            replace(WELL, cgroups=Cgroups(0, frozenset(), swap_limit=False)),
+            Level.FAULT,
+            "no cgroups are mounted",
+            "mount",
+        ),
         (
             replace(WELL, cgroups=Cgroups(2, frozenset({"cpu", "pids"}), swap_limit=True)),
             Level.WARNING,
@@ -46,22 +51,27 @@ def test_nothing_is_wrong_with_a_host_that_is_well() -> None:
             "cgroup_enable=memory",
         ),
         (replace(WELL, runtime=Runtime("crun", "", "")), Level.FAULT, "not installed", "apt install crun"),
-        (replace(WELL, runtime=Runtime("crun", "/x", "")), Level.FAULT, "can't be run", "/x --version"),
-        (replace(WELL, nftables="libnftables is not installed"), Level.FAULT, "no container gets", "libnftables1"),
+        (replace(WELL, runtime=Runtime("crun", "/x", "")), Level.FAULT, "failed to run", "/x --version"),
+        (
+            replace(WELL, nftables="libnftables is not installed"),
+            Level.FAULT,
+            "networking is unavailable",
+            "libnftables1",
+        ),
         (replace(WELL, disk=replace(DISK, filesystem="overlay")), Level.FAULT, "overlayfs", "--data-root"),
         (replace(WELL, disk=replace(DISK, free_bytes=4 * GIB)), Level.WARNING, "4.0 GiB (4%)", "prune"),
         (replace(WELL, disk=replace(DISK, free_bytes=GIB // 2)), Level.FAULT, "0.5 GiB", "prune"),
         (replace(WELL, disk=replace(DISK, free_inodes=12)), Level.FAULT, "12 inodes", "prune"),
-        (replace(WELL, forwarding=False), Level.FAULT, "forwards no packets", "ip_forward=1"),
-        (replace(WELL, open_files=900), Level.WARNING, "900 files open and may have 1024", "LimitNOFILE"),
-        (replace(WELL, connections=65000), Level.FAULT, "65000 connections", "nf_conntrack_max=262144"),
+        (replace(WELL, forwarding=False), Level.FAULT, "IP forwarding is off", "ip_forward=1"),
+        (replace(WELL, open_files=900), Level.WARNING, "900 open files, of at most 1024", "LimitNOFILE"),
+        (replace(WELL, connections=65000), Level.FAULT, "nearly full (65000 of", "nf_conntrack_max=262144"),
         (
             replace(WELL, ports=[Port(2377, "tcp", "nginx (process 8)", needed=True)]),
             Level.FAULT,
-            "2377/tcp is taken by nginx (process 8)",
-            "end nginx, or",
+            "2377/tcp is in use by nginx (process 8)",
+            "stop nginx, or",
         ),
-        (replace(WELL, ports=[Port(4789, "udp", "x (process 8)", needed=False)]), Level.WARNING, "4789/udp", "end x"),
+        (replace(WELL, ports=[Port(4789, "udp", "x (process 8)", needed=False)]), Level.WARNING, "4789/udp", "stop x"),
     ],
 )
 def test_each_fault_is_reported_with_its_hint(host: HostFacts, level: Level, what: str, hint: str) -> None:
@@ -101,5 +111,5 @@ def test_certificates_end(begins: float, ends: float, swarm: bool, level: Level)
 
 def test_a_finding_is_one_line() -> None:
     found = bad(replace(WELL, runtime=Runtime("crun", "", "")))
-    expected = "fault    runtime: crun is not installed: no container starts. Cure: apt install crun"
+    expected = "fault    runtime: crun is not installed, so containers cannot start. Hint: apt install crun"
     assert as_text(found) == expected

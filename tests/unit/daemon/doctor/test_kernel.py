@@ -48,7 +48,7 @@ def test_a_whole_kernel_gets_one_line() -> None:
 
 def test_one_that_tells_nothing_is_no_fault() -> None:
     (only,) = judge(kernel(None), in_swarm=True, encrypted=False)
-    assert (only.level, "does not tell" in only.what) == (Level.OK, True)
+    assert (only.level, "cannot determine" in only.what) == (Level.OK, True)
 
 
 @pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])

@@ -79,19 +79,23 @@ def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
 @pytest.mark.parametrize(
     ("facts", "level", "what"),
     [
-        (replace(WELL, reached=managers(0.001, 0.001)), Level.WARNING, "there are 2"),
+        (replace(WELL, reached=managers(0.001, 0.001)), Level.WARNING, "2 managers tolerate"),
         (replace(WELL, reached=managers(0.001, 0.8, 0.001)), Level.WARNING, "manager m2 at 10.0.0.2:2377 is slow"),
-        (replace(WELL, reached=managers(0.001, None, 0.001)), Level.FAULT, "manager m2 at 10.0.0.2:2377 can't"),
+        (
+            replace(WELL, reached=managers(0.001, None, 0.001)),
+            Level.FAULT,
+            "manager m2 at 10.0.0.2:2377 is unreachable",
+        ),
         (
             replace(WELL, nodes=[node("m3", reachability="unreachable")]),
             Level.FAULT,
-            "does not answer the one",
+            "does not respond to the leader",
         ),
-        (replace(WELL, refused="no leader"), Level.FAULT, "nothing of the swarm can be changed: no leader"),
+        (replace(WELL, refused="no leader"), Level.FAULT, "the swarm cannot accept changes: no leader"),
         (replace(WELL, problems=[problem("nodes", "Node w1 is down")]), Level.FAULT, "Node w1 is down: because"),
-        (replace(WELL, problems=None), Level.WARNING, "the running shoald can't judge them"),
+        (replace(WELL, problems=None), Level.WARNING, "the running shoald is too old to report problems"),
         (replace(WELL, problems=[problem("disk", "The disk is full")]), Level.WARNING, "The disk is full: because"),
-        (replace(WELL, check=changed(CHECK, network_lag=3)), Level.WARNING, "3 entries behind"),
+        (replace(WELL, check=changed(CHECK, network_lag=3)), Level.WARNING, "3 Raft entries behind"),
         (replace(WELL, check=changed(CHECK, clocks={"m2": -2500.0})), Level.WARNING, "m2 is 2.5 s behind"),
         (
             replace(WELL, check=changed(CHECK, clock=ClockCheck(ahead_ms=3_600_000, round_trip_ms=1))),
@@ -101,7 +105,7 @@ def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
         (
             replace(WELL, check=changed(CHECK, managers=[MemberCheck(addr="a:1", heard=True, behind=9999)])),
             Level.WARNING,
-            "a:1 is 9999 changes behind",
+            "a:1 is 9999 Raft entries behind",
         ),
         (replace(WELL, swarm=SwarmInfo(local_node_state="locked")), Level.FAULT, "locked"),
         (replace(WELL, swarm=SwarmInfo(local_node_state="error", error="gone")), Level.FAULT, "(error): gone"),
@@ -115,11 +119,11 @@ def test_what_is_wrong_is_reported(facts: SwarmFacts, level: Level, what: str) -
 def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
     found = bad(replace(WELL, reached=managers(0.001, None, None)))
     assert [each.level for each in found] == [Level.FAULT] * 3
-    assert ("no majority" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
+    assert ("lost its quorum" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
 
 
 def test_managers_are_judged_by_trying_them_alone() -> None:
-    assert bad(replace(WELL, problems=[problem("managers", "Manager m2 can't be reached")])) == []
+    assert bad(replace(WELL, problems=[problem("managers", "Manager m2 is unreachable")])) == []
 
 
 def test_a_new_cluster_is_not_suggested_while_most_managers_answer() -> None:

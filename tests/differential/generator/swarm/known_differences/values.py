@@ -31,7 +31,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
     KnownDifference(
         r"service (create|update)\.err",
         "who mistypes a placeholder hears what is wrong with it",
-        r".*can't be filled in: .*",
+        r".*cannot be expanded: .*",
         r".*expanding \w+ failed: .*",
         when=asked("{{"),
     ),
