@@ -102,7 +102,7 @@ async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser)
         await tab.until_text("Manager m3 is back")
         await tab.until_text("No problems")
         await tab.click("a", "m3")
-        await tab.until("/ GB of /.test(document.querySelector('section[aria-label=Use]')?.innerText)")
+        await tab.until("/ GB of /.test(document.querySelector('section[aria-label=Usage]')?.innerText)")
         assert not tab.complaints
 
 
