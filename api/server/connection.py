@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 class Connection(RequestHandler):
     """The protocol of an accepted connection until its hijacking."""
 
-    __slots__ = ("_head", "_held", "_hijacker", "_last", "_own", "held_eof", "taking_over")
+    __slots__ = ("_head", "_held", "_hijacker", "_last", "_own", "held_eof", "http2", "taking_over")
 
     def __init__(self, server: web.Server, **kwargs: Any) -> None:
         super().__init__(server, **kwargs)
@@ -37,6 +37,8 @@ class Connection(RequestHandler):
         self._hijacker: object = None
         self.taking_over = False
         self.held_eof = False
+        self.http2 = False
+        """The client began with HTTP/2's preface, and reads no response of HTTP/1.1."""
 
     @property
     def between_requests(self) -> bool:
@@ -79,6 +81,7 @@ class Connection(RequestHandler):
             self._feed(data)
             return
         self.taking_over = True
+        self.http2 = data.startswith(hijack.HTTP2_PREFACE)
         self._own = found.body_bytes
         self._feed(found.head)
         self._hijacker = self._last and self._last[0]
@@ -108,9 +111,10 @@ class Connection(RequestHandler):
     def not_taken_over(self, message: object) -> None:
         """The request was answered in the ordinary way (an error): go on as a plain HTTP connection.
 
-        `message` is the parsed head of the request; a request before the hijacking request changes nothing.
+        `message` is the parsed head of the request; a request before the hijacking request changes nothing. An
+        HTTP/2 connection ends after the response.
         """
-        if self.taking_over and message is self._hijacker:
+        if self.taking_over and message is self._hijacker and not self.http2:
             self.taking_over = False
             rest = self.take_held()
             if self.held_eof and self.transport is not None:

@@ -239,11 +239,13 @@ async def hijack(request: web.Request, *, framed: bool = False) -> RawStream:
         raise ConnectionResetError("the client is gone")
     if UPGRADE_HEADER in request.headers:
         kind = stream_type(request, framed=framed)
-        start = f"HTTP/1.1 101 UPGRADED\r\nContent-Type: {kind}\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
+        protocol = "h2c" if request.headers[UPGRADE_HEADER] == "h2c" else "tcp"
+        start = f"HTTP/1.1 101 UPGRADED\r\nContent-Type: {kind}\r\nConnection: Upgrade\r\nUpgrade: {protocol}\r\n"
     else:
         start = f"HTTP/1.1 200 OK\r\nContent-Type: {RAW_STREAM}\r\n"
     common = "".join(f"{name}: {value}\r\n" for name, value in request[HEADERS].items())
-    transport.write(f"{start}{common}\r\n".encode())
+    if not connection.http2:
+        transport.write(f"{start}{common}\r\n".encode())
     stream = request[HIJACKED] = RawStream(transport, connection)
     stream.linger_s = request.get(LINGER_S, 0.0)
     return stream

@@ -409,6 +409,18 @@ class GraphDriver(Api, kw_only=True):
     data: dict[str, str] | None = None
 
 
+class Snapshot(Api, kw_only=True):
+    name: str
+
+
+class RootFSStorage(Api, kw_only=True):
+    snapshot: Snapshot
+
+
+class Storage(Api, kw_only=True):
+    root_fs: RootFSStorage = msgspec.field(name="RootFS")
+
+
 class ContainerInspect(Api, kw_only=True):
     """GET /containers/{id}/json."""
 
@@ -432,6 +444,7 @@ class ContainerInspect(Api, kw_only=True):
     exec_ids: list[str] | None = None
     host_config: HostConfig
     graph_driver: GraphDriver
+    storage: Annotated[Storage | msgspec.UnsetType, since("1.52")] = msgspec.UNSET
     size_rw: int | msgspec.UnsetType = msgspec.UNSET
     size_root_fs: int | msgspec.UnsetType = msgspec.UNSET
     mounts: list[MountPoint]

@@ -3,6 +3,9 @@
 An attaching client may send its stdin right behind the request. So the head of such a request is looked at first: the
 request's own bytes go to the parser, and the bytes behind are kept for the stream. `Upgrade` headers are renamed to
 `X-Upgrade` on the way: the parser knows only websockets, and leaves the renamed headers alone.
+
+A connection that begins with HTTP/2's preface is a gRPC client's. It is handled as `POST /grpc`, so the same
+authorization applies, and all its bytes are kept for the stream.
 """
 
 from __future__ import annotations
@@ -16,11 +19,14 @@ HEAD_BYTES_MAX = 128 * 1024
 
 UPGRADE_HEADER = "X-Upgrade"
 
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\n"
+_AS_GRPC = b"POST /grpc HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nX-Upgrade: h2c\r\n\r\n"
+
 _TAKES_OVER = re.compile(
     rb"POST [^ ]*/(?:containers/(?:task/)?[^/ ?]+/attach|exec/(?:task/[^/ ?]+/)?[^/ ?]+/start)"
     rb"(?:\?[^ ]*)? HTTP/1\.[01]\r\n"
 )
-_UPGRADE = re.compile(rb"\r\nupgrade:[ \t]*(?:tcp|h2c)[ \t]*(?=\r\n)", re.IGNORECASE)
+_UPGRADE = re.compile(rb"\r\nupgrade:[ \t]*(tcp|h2c)[ \t]*(?=\r\n)", re.IGNORECASE)
 _CONNECTION = re.compile(rb"\r\nconnection:[ \t]*upgrade[ \t]*(?=\r\n)", re.IGNORECASE)
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d{1,9})[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
@@ -53,6 +59,8 @@ def cut(data: bytes | bytearray) -> HeadSplitter | None:
     `data` begins at a request's first byte and holds its whole head. A chunked body is None too: its end can't be
     determined from here, and no client sends a chunked body with these requests.
     """
+    if data.startswith(HTTP2_PREFACE):
+        return HeadSplitter(head=_AS_GRPC, head_bytes=0, body_bytes=0)
     end = data.find(b"\r\n\r\n")
     if end < 0:
         return None
@@ -65,5 +73,5 @@ def cut(data: bytes | bytearray) -> HeadSplitter | None:
     length = _LENGTH.search(head)
     if upgrade is not None:
         head = _CONNECTION.sub(b"", head)
-        head = _UPGRADE.sub(b"\r\n" + UPGRADE_HEADER.encode() + b": tcp", head)
+        head = _UPGRADE.sub(b"\r\n" + UPGRADE_HEADER.encode() + b": " + upgrade[1].lower(), head)
     return HeadSplitter(head=head, head_bytes=end + 4, body_bytes=int(length.group(1)) if length else 0)

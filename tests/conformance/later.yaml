@@ -788,6 +788,7 @@
     text: "the health check's status and failing streak"
     older: "left out"
   containers.create.response.Warnings.PortBindings: "a port with an empty list of bindings causes a warning"
+  containers.inspect.response.Storage: "the name of the storage below the container's root"
   containers.stats.response.os_type: "linux or windows"
   images.get-one.query.platform.several: "save and load take several platforms"
   misc.df.response.ImageUsage: "totals for images, containers, volumes and the build cache"
@@ -797,9 +798,11 @@
   services.create.body.TaskTemplate.Resources.SwapBytes: "swap and swappiness of tasks"
 
 "1.53":
+  general.http2: "the socket takes the builder's gRPC calls without an upgrade"
   images.inspect.response.Identity: "the repositories that an image came from"
 
 "1.54":
+  containers.logs.query.format: "json, or an Accept header that names a JSON stream, gives an object for each line"
   images.list.query.identity: "adds Identity to each manifest; needs manifests"
 
 "1.55":

@@ -7,7 +7,9 @@ from typing import Protocol
 
 from aiohttp import web
 
+from api.errors import InvalidArgument
 from api.server.http import RawStream, Route, hijack
+from api.wire.hijack import UPGRADE_HEADER
 
 
 class BuildKitBackend(Protocol):
@@ -22,14 +24,21 @@ def routes(backend: BuildKitBackend) -> list[Route]:
     """`/grpc` and `/session`."""
 
     async def control(request: web.Request) -> web.StreamResponse:
-        stream = await hijack(request)
+        stream = await _upgrade(request)
         await backend.control(stream)
         return stream.response
 
     async def session(request: web.Request) -> web.StreamResponse:
         session_id, key = (request.headers.get(f"X-Docker-Expose-Session-{name}", "") for name in ("Uuid", "Sharedkey"))
-        stream = await hijack(request)
+        stream = await _upgrade(request)
         await backend.session(stream, session_id, key)
         return stream.response
 
     return [Route("POST", "/grpc", control, cancellable=True), Route("POST", "/session", session, cancellable=True)]
+
+
+async def _upgrade(request: web.Request) -> RawStream:
+    """Raises InvalidArgument."""
+    if UPGRADE_HEADER not in request.headers and "Upgrade" not in request.headers:
+        raise InvalidArgument("no upgrade proto in request: send the headers Connection: Upgrade and Upgrade: h2c")
+    return await hijack(request)

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import msgspec
 from aiohttp import web
 
-from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.server.http import (
     RawStream,
     Route,
@@ -52,6 +52,7 @@ from api.types.container import (
 )
 from api.types.since import Version
 from api.types.stream import AttachOptions, LogOptions
+from api.wire.accept import NDJSON, json_stream_type, record_separator
 from api.wire.hijack import UPGRADE_HEADER
 from api.wire.stats import of_version
 
@@ -120,6 +121,8 @@ class ContainerBackend(Protocol):
     def has_terminal(self, ref: str) -> bool: ...
 
     def logs(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]: ...
+
+    def json_logs(self, ref: str, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]: ...
 
     async def changes(self, ref: str) -> Sequence[Change]: ...
 
@@ -293,8 +296,9 @@ def routes(backend: ContainerBackend) -> list[Route]:
         return connection.response
 
     async def logs(request: web.Request) -> web.StreamResponse:
-        if version_of(request) >= (1, 54) and text(request, "format"):
-            raise NotSupported("format: logs are only available as a raw stream")
+        if media_type := _json_log_type(request):
+            objects = backend.json_logs(_name(request), log_options(request), record_separator(media_type))
+            return await send_all(request, objects, media_type)
         pieces = backend.logs(_name(request), log_options(request))
         framed = not backend.has_terminal(_name(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):
@@ -395,6 +399,19 @@ def _with_requested_aliases(summary: ContainerSummary, version: Version | None) 
     replace, settings = msgspec.structs.replace, summary.network_settings
     networks = {name: replace(each, aliases=each.requested_aliases) for name, each in settings.networks.items()}
     return replace(summary, network_settings=replace(settings, networks=networks))
+
+
+def _json_log_type(request: web.Request) -> str:
+    """The media type for logs as JSON; "" for the raw stream. Raises InvalidArgument."""
+    if version_of(request) < (1, 54):
+        return ""
+    wanted = text(request, "format")
+    if wanted not in ("", "json"):
+        raise InvalidArgument(f"unsupported log format: {wanted!r:.40}; the only format is json")
+    accepted = json_stream_type(request.headers.get("Accept", ""))
+    if wanted:
+        return accepted or NDJSON
+    return accepted if request[VERSION] is not None else ""  # older clients without a version expect the raw stream
 
 
 def _header(found: PathStat) -> str:

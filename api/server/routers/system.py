@@ -14,6 +14,7 @@ from api.server.requestkeys import VERSION
 from api.types.auth import AuthConfig
 from api.types.event import EventMessage
 from api.types.system import SEVERAL_PLATFORMS, AuthResponse, SystemInfo, VersionInfo
+from api.wire.accept import json_stream_type, record_separator
 from base.clock import parse_time
 
 EVENT_FILTERS = ("container", "event", "image", "label", "type", "volume", "network", "daemon", "plugin",
@@ -102,8 +103,8 @@ def routes(backend: SystemBackend) -> list[Route]:
             wanted["scope"] = ["local"]  # older clients know no other scope
         stream = backend.events(since, until, wanted, whole_names=version_of(request) < (1, 25))
         try:
-            kind = _stream_type(request.headers.get("Accept", ""))
-            response, separator = await raw_stream(request, kind), b"\x1e" * (kind == "application/json-seq")
+            kind = json_stream_type(request.headers.get("Accept", "")) or "application/json"
+            response, separator = await raw_stream(request, kind), record_separator(kind)
             async for event in stream:
                 if event.is_known_to(version_of(request)):
                     await response.write(separator + to_json(request, event.known_to(version_of(request))) + b"\n")
@@ -124,14 +125,6 @@ def routes(backend: SystemBackend) -> list[Route]:
         Route("GET", "/events", events),
         Route("POST", "/auth", auth),
     ]
-
-
-def _stream_type(accept: str) -> str:
-    """The format for a stream of JSON objects that the client prefers."""
-    offered = ("application/jsonl", "application/x-ndjson", "application/json-seq")
-    entries = [entry.replace(" ", "").lower().partition(";q=") for entry in accept.split(",")]
-    qualities = {kind: (quality or "1").rstrip("0.") for kind, _, quality in entries if kind in offered}
-    return max(filter(qualities.get, qualities), key=qualities.__getitem__, default="application/json")
 
 
 def _moment(request: web.Request, name: str) -> int | None:

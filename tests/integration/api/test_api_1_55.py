@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from base.clock import parse_time
 from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api, running
@@ -33,9 +34,53 @@ def test_containers(api: Api) -> None:
     assert "Health" not in api.at("1.51").ok("GET", "/containers/json")[0]
     assert api.ok("GET", f"/containers/{plain}/stats", stream=0, **{"one-shot": 1})["os_type"] == "linux"
     assert api.inspect(plain)["NetworkSettings"]["IPAddress"], "docker-py's users read it"
-    assert api.inspect(plain).keys() == api.at("1.51").inspect(plain).keys()
+    assert api.inspect(plain).keys() == api.at("1.51").inspect(plain).keys() | {"Storage"}
     body = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {"PortBindings": {"80/tcp": []}}}
     assert "80/tcp" in api.ok("POST", "/containers/create", body)["Warnings"][0]
+
+
+@pytest.mark.promise("1.52/containers.inspect.response.Storage")
+def test_storage_beside_the_graph_driver(api: Api) -> None:
+    container = api.create()
+    shown = api.inspect(container)
+    assert shown["Storage"] == {"RootFS": {"Snapshot": {"Name": shown["GraphDriver"]["Name"]}}}
+    assert "Storage" not in api.at("1.51").inspect(container)
+
+
+@pytest.mark.promise("1.54/containers.logs.query.format")
+def test_logs_as_json(api: Api) -> None:
+    host = {"LogConfig": {"Type": "json-file", "Config": {"labels": "tier"}}}
+    container = api.run("", "sh", "-c", """echo 'a "b"'; echo é >&2""", host=host, Labels={"tier": "web"})
+    api.ok("POST", f"/containers/{container}/wait")
+    path = f"/containers/{container}/logs"
+
+    response = api("GET", path, stdout=1, stderr=1, format="json")
+    lines = {each.pop("Source"): each for each in map(json.loads, response.body.splitlines())}
+    stamp = api("GET", path, stdout=1, timestamps=1).body[8:].split()[0].decode()
+    assert response.headers["content-type"] == "application/x-ndjson"
+    assert parse_time(lines["stdout"].pop("Timestamp")) == parse_time(stamp)
+    assert (lines["stdout"], lines["stderr"]["Line"]) == ({"Line": 'a "b"\n'}, "é\n")
+
+    response = api("GET", path, headers={"Accept": "application/json-seq"}, stderr=1, details=1, follow=1)
+    assert (response.headers["content-type"], response.body[:1]) == ("application/json-seq", b"\x1e")
+    assert json.loads(response.body[1:])["Attrs"] == [{"Key": "tier", "Value": "web"}]
+
+    assert api("GET", path, stdout=1, format="xml").status == 400
+    assert api("GET", "/containers/absent/logs", stdout=1, format="json").status == 404
+    plain = api("GET", path, stdout=1).body
+    assert api("GET", path, headers={"Accept": "application/json, */*"}, stdout=1).body == plain
+    assert api.at("1.53")("GET", path, stdout=1, format="json").body == plain
+    assert api.at("")("GET", path, headers={"Accept": "application/x-ndjson"}, stdout=1).body == plain
+
+
+@pytest.mark.promise("1.53/general.http2")
+def test_grpc_on_the_socket(images: Api, tmp_path: Path) -> None:
+    (tmp_path / "c").mkdir()
+    (tmp_path / "c/Dockerfile").write_text("FROM scratch\nCOPY Dockerfile /copied\n")
+    docker = Cli(images, tmp_path)
+    docker("buildx", "create", "--name=direct", "--driver=remote", f"unix://{images.path}")
+    docker("buildx", "build", "--builder=direct", "-o", str(tmp_path / "out"), str(tmp_path / "c"))
+    assert (tmp_path / "out/copied").read_text().startswith("FROM scratch")
 
 
 @pytest.mark.promise("1.52/misc.events.headers.Content-Type")

@@ -295,9 +295,10 @@ def test_connections_are_taken_over(images: Api) -> None:
     for api in (images, images.at("1.40"), images.at("")):
         for path, head in (("/session", session), ("/grpc", UPGRADE)):
             with api.taken("POST", path, head=head) as taken:
-                assert taken.status == 101
+                assert (taken.status, b"\r\nUpgrade: h2c\r\n" in taken.head) == (101, True)
                 # HTTP/2: a client begins with its preface, a server with its settings.
                 assert taken.read(4) == b"PRI " if path == "/session" else taken.read(9)[3] == 4
+    assert "no upgrade proto in request" in images("POST", "/session").message
 
 
 @pytest.mark.promise(

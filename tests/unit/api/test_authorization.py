@@ -15,7 +15,7 @@ import pytest
 from aiohttp import web
 
 from api.server.app import App
-from api.server.http import Route, read_json, reply
+from api.server.http import Route, hijack, read_json, reply
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.plugins.authorization import AuthorizationPlugins
 
@@ -43,6 +43,12 @@ class Oracle:
     async def load(self, request: web.Request) -> web.StreamResponse:
         return web.Response(text=str(len(await request.read())))
 
+    async def grpc(self, request: web.Request) -> web.StreamResponse:
+        stream = await hijack(request)
+        self.made.append(await stream.read())
+        await stream.close()
+        return stream.response
+
     async def post(self, path: str, body: bytes, **headers: str) -> tuple[int, str]:
         connector = aiohttp.UnixConnector(str(self.directory / "api.sock"))
         async with (
@@ -65,6 +71,7 @@ async def judge(tmp_path: Path) -> AsyncIterator[Oracle]:
             Route("POST", "/containers/create", judge.make),
             Route("POST", "/auth", judge.make),
             Route("POST", "/images/load", judge.load),
+            Route("POST", "/grpc", judge.grpc),
         ],
         server_name="x",
     )
@@ -118,3 +125,16 @@ async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Oracle) -> None
 async def test_what_streams_is_not_held_for_it(judge: Oracle) -> None:
     assert await judge.post("/images/load", b"x" * 20_000_000) == (200, "20000000")
     assert judge.asked[0][1]["RequestBody"] == ""
+
+
+@pytest.mark.parametrize("allow", [True, False])
+async def test_it_decides_on_grpc_without_an_upgrade(judge: Oracle, allow: bool) -> None:
+    judge.verdicts[REQUEST] = {"Allow": allow}
+    preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+    reader, writer = await asyncio.open_unix_connection(judge.directory / "api.sock")
+    writer.write(preface)
+    async with asyncio.timeout(10):
+        response = await reader.read()
+    writer.close()
+    assert [(asked["RequestMethod"], asked["RequestUri"]) for _, asked in judge.asked] == [("POST", "/grpc")]
+    assert (judge.made, response[:12]) == (([preface], b"") if allow else ([], b"HTTP/1.1 403"))

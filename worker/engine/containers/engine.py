@@ -150,6 +150,7 @@ class Containers:
         self.export = Exporter(deps, rootfs).export
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes
+        self.json_logs = logs.open_json
         attacher = Attacher(deps, logs)
         self.attach = attacher.attach
         self.wait_for_attach = attacher.wait_for_attach

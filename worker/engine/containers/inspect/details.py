@@ -12,6 +12,9 @@ from api.types.container import (
     HealthResult,
     HostConfig,
     NetworkSettings,
+    RootFSStorage,
+    Snapshot,
+    Storage,
 )
 from api.types.endpoint import EndpointSettings
 from base.clock import rfc3339nano
@@ -73,6 +76,7 @@ class Inspector:
                     "WorkDir": str(layout.work(record.id)),
                 },
             ),
+            storage=Storage(root_fs=RootFSStorage(snapshot=Snapshot(name=DRIVER))),
             size_rw=writable,
             size_root_fs=whole,
             mounts=[mount_point(mount) for mount in record.mounts],

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from api.errors import InvalidArgument, NotSupported
 from api.types.stream import LogOptions
-from api.wire.loglines import details_of, dressed
+from api.wire.loglines import as_json, details_of, dressed
 from api.wire.stdcopy import frame
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.logshipper import about, attributes
@@ -29,6 +29,16 @@ class Logs:
     def open(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]:
         """The log as bytes for the wire. Raises NotFound, and NotSupported if the container keeps no log."""
         return self.frames(self._readable(ref), options)
+
+    def open_json(self, ref: str, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]:
+        """The log as JSON objects, each after `separator`. Raises as `open`."""
+        return self._objects(self._readable(ref), options, separator)
+
+    async def _objects(self, container: Container, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]:
+        details = _attributes(container.record) if options.details else {}
+        async for some in self._read(container, options, options.follow and container.live, container.run_ended):
+            if some:
+                yield b"".join(separator + as_json(line.log, line.stream, line.time_ns, details) for line in some)
 
     def lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine], None]:
         """The log in small lists, in the order of the file. With `follow` the log ends with `over`, and need not exist
