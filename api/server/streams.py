@@ -10,6 +10,7 @@ from aiohttp import web
 from api.errors import Internal, ShoalError
 from api.server.http import JsonStream, json_stream, raw_stream
 from api.server.requestkeys import HEADERS
+from api.wire.stdcopy import http_chunks
 
 Report = Callable[[dict[str, Any]], None]
 Work = Callable[[Report], Awaitable[object]]
@@ -53,19 +54,37 @@ async def send_all(
     content_type: str,
     first: bytes = b"",
     headers: Mapping[str, str] | None = None,
+    *,
+    chunk_per_frame: bool = False,
 ) -> web.StreamResponse:
-    """Send the pieces as a chunked answer; a leaving client ends the source."""
+    """Send the pieces as a chunked answer; a leaving client ends the source.
+
+    `chunk_per_frame`: the pieces consist of whole frames, and each frame gets its own chunk, as from dockerd. Log
+    shippers such as rsyslog's imdocker read only the first frame of a chunk, and lose the other lines.
+    """
     request[HEADERS].update(headers or {})
     response = web.StreamResponse()
     try:
         response = await raw_stream(request, content_type)
         if first:
             await response.write(first)
+        chunked = response.headers.get("Transfer-Encoding") == "chunked"  # not for HTTP/1.0
         async for piece in pieces:
-            await response.write(piece)
+            if chunk_per_frame and chunked:
+                await _write_chunks(request, http_chunks(piece))
+            else:
+                await response.write(piece)
     except ConnectionResetError:
         pass  # nobody is left to receive it
     finally:
         if isinstance(pieces, AsyncGenerator):
             await pieces.aclose()
     return response
+
+
+async def _write_chunks(request: web.Request, chunks: bytes) -> None:
+    """Send encoded chunks with one system call. Raises ConnectionResetError."""
+    if request.transport is None or request.transport.is_closing():
+        raise ConnectionResetError("the client is gone")
+    request.transport.write(chunks)
+    await request.writer.drain()

@@ -18,6 +18,16 @@ def frame(stream_id: int, data: bytes) -> bytes:
     return _HEAD.pack(stream_id, len(data)) + data
 
 
+def http_chunks(frames: bytes) -> bytes:
+    """Whole frames in HTTP's chunked encoding, one frame in each chunk."""
+    chunks, start = [], 0
+    while start < len(frames):
+        end = start + _HEAD.size + _HEAD.unpack_from(frames, start)[1]
+        chunks.append(b"%x\r\n%b\r\n" % (end - start, frames[start:end]))
+        start = end
+    return b"".join(chunks)
+
+
 class Deframer:
     """Turns bytes, cut anywhere, back into (stream id, data)."""
 

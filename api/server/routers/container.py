@@ -299,7 +299,8 @@ def routes(backend: ContainerBackend) -> list[Route]:
         if media_type := _json_log_type(request):
             objects = backend.json_logs(_name(request), log_options(request), record_separator(media_type))
             return await send_all(request, objects, media_type)
-        pieces = backend.logs(_name(request), log_options(request))
+        options = log_options(request)
+        pieces = backend.logs(_name(request), options)
         framed = not backend.has_terminal(_name(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):
             connection = await hijack(request, framed=framed)
@@ -309,7 +310,9 @@ def routes(backend: ContainerBackend) -> list[Route]:
                 await connection.write_eof()
             await connection.close()
             return connection.response
-        return await send_all(request, pieces, stream_type(request, framed=framed))
+        return await send_all(
+            request, pieces, stream_type(request, framed=framed), chunk_per_frame=framed and options.follow
+        )
 
     async def export(request: web.Request) -> web.StreamResponse:
         pieces = await backend.export(_name(request))

@@ -55,6 +55,14 @@ def test_logs_take_no_connection_over(api: Api) -> None:
         assert stream.status == 101
 
 
+def test_a_followed_log_has_one_frame_in_each_http_chunk(api: Api) -> None:
+    container = api.run("", "seq", "3")
+    api.ok("POST", f"/containers/{container}/wait")
+    with api.taken("GET", f"/containers/{container}/logs", head="Connection: close\r\n", stdout=1, follow=1) as taken:
+        chunks = [b"a\r\n\x01\0\0\0\0\0\0\x02%d\n\r\n" % number for number in (1, 2, 3)]
+        assert taken.rest() == b"".join([*chunks, b"0\r\n\r\n"])
+
+
 def test_who_asks_for_nothing_gets_nothing(api: Api) -> None:
     answer = api("POST", f"/containers/{api.run('', 'sleep', '100')}/attach")
     assert (answer.status, answer.body) == (200, b"")
