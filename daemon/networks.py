@@ -13,7 +13,7 @@ from msgspec import UNSET
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotInSwarm, Unavailable
 from api.server.backends import ClusterBackend, ControlBackend
 from api.server.convert.network import members, peers, services
-from api.server.convert.overlay import network_spec, node_network_view, overlay_view
+from api.server.convert.overlay import network_spec, node_network_view, overlay_view, unused_subnets
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NODE_NETWORKS
@@ -42,7 +42,9 @@ class Networks:
         """Raises Forbidden for an overlay on a node that is no manager, NotSupported for an encrypted overlay on an
         unfit kernel."""
         if body.driver == OVERLAY or body.scope == "swarm":
-            return NetworkCreated(id=await self._create_in_swarm(body, self._manager(body)))
+            unused = ", ".join(unused_subnets(body))
+            warning = f"IPv6 is not enabled for this network, so it does not use {unused}" if unused else ""
+            return NetworkCreated(id=await self._create_in_swarm(body, self._manager(body)), warning=warning)
         await self._check_no_namesake(body)
         return await self._local.create(body)
 

@@ -85,7 +85,8 @@ def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"invalid request body: {error}") from None
     except msgspec.DecodeError as error:
-        raise InvalidArgument(f"invalid JSON: {error}") from None
+        reason = "unexpected content after JSON" if "trailing characters" in str(error) else error
+        raise InvalidArgument(f"invalid JSON: {reason}", once=f"invalid JSON: {error}") from None
     for key in unknown:
         if key.matters:
             raise NotSupported(f"{key.path} is not supported by this engine")

@@ -64,10 +64,10 @@ def attach_options(request: web.Request, *, raw: bool = False) -> AttachOptions:
 def screen(request: web.Request) -> tuple[int, int]:
     """`h` and `w`, both needed. Raises InvalidArgument."""
     height, width = integer(request, "h"), integer(request, "w")
-    if height is None or width is None or height < 0 or width < 0:
+    if height is None or width is None:
         raise InvalidArgument("h and w: the height and width in characters are needed")
     for name, value in (("height", height), ("width", width)):
-        if value >= 1 << 32:
+        if not 0 <= value < 1 << 32:
             raise InvalidArgument(f'invalid resize {name} "{value}": value out of range')
     return height, width
 

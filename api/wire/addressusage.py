@@ -23,7 +23,7 @@ def status(network: Network, assigned: Iterable[str] = ()) -> NetworkStatus:
         reserved = [config.gateway, *(config.auxiliary_addresses or {}).values()]
         taken = {each for each in (*used, *map(ip_address, filter(None, reserved))) if each in subnet}
         if subnet.num_addresses > 2:
-            taken |= {subnet.network_address, subnet.broadcast_address}
+            taken |= {subnet.network_address, subnet.broadcast_address} if subnet.version == 4 else {subnet[0]}
         free = dynamic.num_addresses - sum(each in dynamic for each in taken)
         subnets[config.subnet] = SubnetStatus(in_use=len(taken), available=min(free, COUNT_MAX))
     return NetworkStatus(ipam=IPAMStatus(subnets=subnets))

@@ -80,7 +80,9 @@ class Subnet(Generic[A]):
     def __post_init__(self) -> None:
         self._never = {self.gateway, *self.reserved.values()}
         if self.network.num_addresses >= _SIZE_MIN:
-            self._never |= {self.network.network_address, self.network.broadcast_address}
+            self._never.add(self.network.network_address)
+            if self.gateway.version == 4:  # IPv6 has no broadcast address
+                self._never.add(self.network.broadcast_address)
         self._from = int(self.range.network_address)
 
     def allocate(self, wanted: A | None = None) -> A:

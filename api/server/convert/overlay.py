@@ -22,7 +22,7 @@ def network_spec(body: NetworkCreate) -> NetworkSpec:
     if config_from and not of_nodes:
         raise NotSupported("ConfigFrom: overlays of a swarm have settings of their own")
     if body.enable_ipv4 is False:
-        raise NotSupported(NEED_IPV4)
+        raise NotSupported(f"IPv4 cannot be disabled in a Swarm scoped network ({NEED_IPV4})")
     ipam = body.ipam or IPAM()
     return NetworkSpec(
         name=body.name,
@@ -41,12 +41,19 @@ def network_spec(body: NetworkCreate) -> NetworkSpec:
                     auxiliary=dict(config.auxiliary_addresses or config.aux_address or {}),
                 )
                 for config in ipam.config or []
+                if config.subnet not in unused_subnets(body)
             ],
         ),
         ipv6=bool(body.enable_ipv6),
         of_nodes=of_nodes,
         config_from=config_from,
     )
+
+
+def unused_subnets(body: NetworkCreate) -> list[str]:
+    """IPv6 subnets of a network without IPv6. dockerd accepts them, and stack files have no key to enable IPv6."""
+    configs = (body.ipam and body.ipam.config) or []
+    return [] if body.enable_ipv6 else [config.subnet for config in configs if ":" in config.subnet]
 
 
 def overlay_view(network: SwarmNetwork) -> Network:

@@ -13,7 +13,7 @@ from api.server.http import Route, filters, raw_stream, read_json, reply, text, 
 from api.server.requestkeys import VERSION
 from api.types.auth import AuthConfig
 from api.types.event import EventMessage
-from api.types.system import SEVERAL_PLATFORMS, AuthResponse, SystemInfo, VersionInfo
+from api.types.system import SEVERAL_PLATFORMS, AuthResponse, RegistryConfig, SystemInfo, VersionInfo
 from api.wire.accept import json_stream_type, record_separator
 from base.clock import parse_time
 
@@ -79,6 +79,8 @@ def routes(backend: SystemBackend) -> list[Route]:
         found = await backend.info()
         if reads_own_version(request):
             found.server_version = found.shoal_version
+        if version_of(request) >= (1, 48) and request[VERSION] is not None:
+            _normalize_registries(found.registry_config)
         if version_of(request) < (1, 25):
             names = [option.partition(",")[0].removeprefix("name=") for option in found.security_options]
             found.security_options = names
@@ -125,6 +127,13 @@ def routes(backend: SystemBackend) -> list[Route]:
         Route("GET", "/events", events),
         Route("POST", "/auth", auth),
     ]
+
+
+def _normalize_registries(registries: RegistryConfig) -> None:
+    """As Docker 28 reports them."""
+    registries.insecure_registry_cidrs = list(dict.fromkeys(["::1/128", *registries.insecure_registry_cidrs]))
+    registries.mirrors = [mirror.rstrip("/") + "/" for mirror in registries.mirrors]
+    registries.index_configs["docker.io"].mirrors = registries.mirrors
 
 
 def _moment(request: web.Request, name: str) -> int | None:

@@ -144,6 +144,7 @@ class Changes:
 
 def _differs(wanted: NetworkCreate, found: Json) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
+    subnets = {each for each in subnets if found["EnableIPv6"] or ":" not in each}  # the daemon leaves these out
     return (
         (wanted.driver, wanted.internal, wanted.attachable) != (found["Driver"], found["Internal"], found["Attachable"])
         or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != found["EnableIPv6"])

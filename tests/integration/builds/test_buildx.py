@@ -358,6 +358,13 @@ def test_steps_are_not_counted_as_images(images: Api, docker: Cli, home: Path) -
     assert images.ok("GET", "/info")["Images"] == before + 1
 
 
+def test_steps_of_the_classic_builder_are_counted_as_images(images: Api, docker: Cli, home: Path) -> None:
+    (home / "c/Dockerfile").write_text("FROM busybox\nENV A=a\nENV B=b\nENV C=c\n")
+    docker.environment |= {"DOCKER_BUILDKIT": "0"}
+    docker("build", "-q", "-t", "made", str(home / "c"))
+    assert images.ok("GET", "/info")["Images"] == len(images.ok("GET", "/images/json", all=1)) == 4
+
+
 @pytest.mark.parametrize("network", ["default", "host", "none"])
 def test_steps_have_the_same_host_name_in_each_build(docker: Cli, home: Path, network: str) -> None:
     """The id of a container would make each build's files different."""

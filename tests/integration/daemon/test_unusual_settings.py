@@ -24,6 +24,7 @@ FLAGS = (
     *("--bridge=br0", "--ipv6", "--fixed-cidr=192.168.50.128/25"),
     "--default-network-opt=bridge=com.docker.network.enable_ipv6=true",
     *(f"--add-runtime=mine={CRUN}", "--default-runtime=mine", "--seccomp-profile=unconfined", "--cdi-spec-dir="),
+    "--registry-mirror=http://127.0.0.1:9",
     *("-H", "tcp://127.0.0.1:2375") * 2,
 )
 
@@ -70,3 +71,26 @@ def test_what_is_reported(api: Api) -> None:
     assert "networks" not in api.ok("GET", f"/containers/{container}/stats", stream=0, **{"one-shot": 1})
     assert api("POST", f"/containers/{container}/resize", h=1 << 32, w=80).status == 400
     api.ok("DELETE", f"/containers/{container}", force=1)
+
+
+def test_registries_are_reported_as_by_docker_28(api: Api) -> None:
+    found = api.ok("GET", "/info")["RegistryConfig"]
+    assert found["InsecureRegistryCIDRs"] == ["::1/128", "127.0.0.0/8"]
+    assert found["Mirrors"] == found["IndexConfigs"]["docker.io"]["Mirrors"] == ["http://127.0.0.1:9/"]
+    found = api.at("1.44").ok("GET", "/info")["RegistryConfig"]
+    assert (found["InsecureRegistryCIDRs"], found["Mirrors"]) == (["127.0.0.0/8"], ["http://127.0.0.1:9"])
+
+
+def test_the_last_address_of_an_ipv6_subnet_is_assigned(api: Api) -> None:
+    pool = {"Subnet": "fd00:5::/64", "IPRange": "fd00:5::ffff:ffff:ffff:fffe/127"}
+    api.ok("POST", "/networks/create", {"Name": "last", "EnableIPv6": True, "IPAM": {"Config": [pool]}})
+    assert api.ok("GET", "/networks/last")["Status"]["IPAM"]["Subnets"]["fd00:5::/64"]["DynamicIPsAvailable"] == 1
+    assert "fd00:5::ffff:ffff:ffff:ffff/64" in api.output("ip", "-6", "address", host={"NetworkMode": "last"})
+
+
+def test_errors_have_the_words_that_clients_match(api: Api) -> None:
+    assert 'invalid resize height "-1": value out of range' in api("POST", "/containers/any/resize", h=-1, w=80).message
+    refused = api("POST", "/images/create", b"", fromSrc="-", platform="macos")
+    assert "operating system is not supported" in refused.message
+    json = {"Content-Type": "application/json"}
+    assert "unexpected content after JSON" in api("POST", "/volumes/create", b"{} x", headers=json).message

@@ -48,6 +48,16 @@ def test_a_service_has_devices_and_the_like(api: Api) -> None:
     api.ok("DELETE", "/services/options")
 
 
+def test_an_overlay_without_ipv6_leaves_out_an_ipv6_subnet(api: Api) -> None:
+    pools = [{"Subnet": "10.44.0.0/24"}, {"Subnet": "fd00:44::/64"}]
+    created = api.ok("POST", "/networks/create", {"Name": "four", "Driver": "overlay", "IPAM": {"Config": pools}})
+    assert "fd00:44::/64" in created["Warning"]
+    shown = api.ok("GET", "/networks/four")
+    assert (shown["EnableIPv6"], [pool["Subnet"] for pool in shown["IPAM"]["Config"]]) == (False, ["10.44.0.0/24"])
+    refused = api.at("1.48")("POST", "/networks/create", {"Name": "six", "Driver": "overlay", "EnableIPv4": False})
+    assert "IPv4 cannot be disabled in a Swarm scoped network" in refused.message
+
+
 def test_an_alias_for_a_created_container_counts_on_an_overlay(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "aliased", "Driver": "overlay", "Attachable": True})
     host = {"NetworkMode": "aliased"}
@@ -56,6 +66,9 @@ def test_an_alias_for_a_created_container_counts_on_an_overlay(api: Api) -> None
     api.ok("POST", f"/containers/{container}/start")
     address = api.inspect(container)["NetworkSettings"]["Networks"]["aliased"]["IPAddress"]
     assert f"Address: {address}\n" in api.output("nslookup", "-type=a", "db.", host=host)
+    assert (
+        "is already attached to network" in api("POST", "/networks/aliased/connect", {"Container": container}).message
+    )
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 

@@ -55,6 +55,7 @@ class LayerStore(Protocol):
         parent: str,
         *,
         built: bool,
+        classic: bool,
         later: bool,
         brought: bool,
         platform: str,
@@ -125,6 +126,7 @@ class Ingestion:
         *,
         named: bool = True,
         built: bool = False,
+        classic: bool = False,
         later: bool = False,
         brought: bool = False,
         platform: str = "",
@@ -137,6 +139,7 @@ class Ingestion:
         Args:
             named: the configuration names the layers, as an image's does.
             built: see `ImageRecord`. Such an image is written down later.
+            classic: see `ImageRecord`.
             later: the image is written down later: a build takes it from a cache.
             brought: the image came with its names; nobody has tagged the image here.
             platform: the names are those of an index, which has the image for this platform.
@@ -155,6 +158,7 @@ class Ingestion:
             references,
             parent,
             built=built,
+            classic=classic,
             later=built or later,
             brought=brought,
             platform=platform,

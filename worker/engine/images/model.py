@@ -53,6 +53,8 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """Of an image that a task pulled without an index. Other nodes verify the image's digest with it."""
     pinned_as: tuple[str, ...] = ()
     """The names under which this node has pinned services to the image."""
+    classic: bool = False
+    """A step of the classic builder. dockerd has an image for such a step too, unlike for a step of BuildKit."""
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):

@@ -147,7 +147,7 @@ def wanted_platform(text: str) -> Platform | None:
         return None
     found = parse_platform(text)
     if found.os != "linux":
-        raise InvalidArgument(f"operating system {found.os} is not supported: images are for linux here")
+        raise InvalidArgument(f"operating system is not supported: {found.os}; this engine runs linux images")
     return found
 
 

@@ -62,9 +62,9 @@ def list_images(
 
 
 def count_images(index: Index) -> int:
-    """The number of images that `list_images` finds: cached steps of builds don't count."""
+    """The number of images that `list_images` finds, and the intermediate images of the classic builder."""
     named = index.references_by_image()
-    return sum(1 for record in index.visible() if record.id in named or not index.children(record.id))
+    return sum(each.id in named or each.classic or not index.children(each.id) for each in index.visible())
 
 
 def _summary(

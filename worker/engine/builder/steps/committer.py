@@ -51,6 +51,7 @@ class NewImage(msgspec.Struct, frozen=True):
     """The image is for `platform`, whatever its parent is for."""
     built: bool = False
     """A step of a build: see `ImageRecord`."""
+    classic: bool = False
 
 
 class Committer:
@@ -77,7 +78,9 @@ class Committer:
                 empty_layer=not added,
             )
             raw = self._document(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
-            return await ingestion.register(raw, new_image.references, parent=new_image.parent, built=new_image.built)
+            return await ingestion.register(
+                raw, new_image.references, parent=new_image.parent, built=new_image.built, classic=new_image.classic
+            )
 
     async def take_over(self, new_image: NewImage, source: str) -> str:
         """Make the image with the layer of the same step in `source`. If this was the last step of `source`, the result

@@ -236,6 +236,7 @@ class LayerBuilder:
                 platform=self.platform or HOST,
                 relabelled=self.relabelled,
                 built=True,
+                classic=self.job.classic,
             )
         )
         if self.job.classic:

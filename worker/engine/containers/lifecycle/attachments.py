@@ -45,7 +45,10 @@ class Attachments:
                 if not container.running:
                     await self._add_aliases(container, network, endpoint_settings)
                     return
-                raise Forbidden(f"endpoint with name {record.name} already exists in network {network}")
+                exists = f"endpoint with name {record.name} already exists in network {network}"
+                if self._deps.networks.is_local(network):
+                    raise Forbidden(exists)
+                raise Forbidden(f"container {record.name} is already attached to network {network}: {exists}")
             _check_kinds(network, present, mode)
             if container.running:
                 await self._deps.networks.connect(record.id, network, endpoint_settings)
