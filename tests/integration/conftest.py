@@ -11,7 +11,7 @@ import pytest
 from tests.integration.shoald import NEWEST, Api, running
 
 PARENTS = [*Path("/sys/fs/cgroup").glob("*"), Path("/sys/fs/cgroup")]
-NAMES = ("shoal", "shoal-test-parent")
+NAMES = ("shoal", "shoal-test-parent", "docker")
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -39,11 +39,11 @@ def run(*argv: str | Path, cwd: Path | None = None, env: dict[str, str] | None =
 class Debian:
     """An apt with its own package lists in `directory`, independent of what the machine has installed."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, release: str = RELEASE) -> None:
         self._archives = directory / "archives"
         (self._archives / "partial").mkdir(parents=True)
         (directory / "lists/partial").mkdir(parents=True)
-        (directory / "sources.list").write_text(f"deb [signed-by={KEYS}] {mirror()} {RELEASE} main\n")
+        (directory / "sources.list").write_text(f"deb [signed-by={KEYS}] {mirror()} {release} main\n")
         architecture = run("dpkg", "--print-architecture").strip()
         # apt leaves out what it takes for installed, together with the dependencies of that.
         (directory / "status").write_text(
@@ -82,10 +82,15 @@ def has_micromamba() -> bool:
     return shutil.which("micromamba") is not None
 
 
+def install_conda(name: str, directory: Path, prefix: Path) -> None:
+    """Install a conda-forge package into `prefix`. `directory` holds the downloads."""
+    create = ("create", "--yes", "--root-prefix", directory / "mamba", "--prefix", prefix)
+    run("micromamba", *create, "--override-channels", "-c", "conda-forge", name, env={"MAMBA_REGISTER_ENVS": "false"})
+
+
 def copy_conda_program(name: str, directory: Path, target: Path) -> None:
     """Copy the program of a conda-forge package to `target`. `directory` holds the downloads."""
     prefix = directory / name
-    create = ("create", "--yes", "--root-prefix", directory / "mamba", "--prefix", prefix)
-    run("micromamba", *create, "--override-channels", "-c", "conda-forge", name, env={"MAMBA_REGISTER_ENVS": "false"})
+    install_conda(name, directory, prefix)
     target.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(prefix / "bin" / name, target)
