@@ -101,6 +101,19 @@ def test_cpu_time_masks_and_devices(api: Api) -> None:
     assert "NanoCPUs has already been set" in update.value["message"]
 
 
+@pytest.mark.skipif(not Path("/sys/fs/cgroup/cpu/cpu.rt_period_us").exists(), reason="needs real-time cgroups (v1)")
+def test_a_real_time_runtime_that_the_kernel_refuses_is_stored_with_a_warning(newest: Api) -> None:
+    container = newest.run()
+    path, read = f"/containers/{container}/update", ("cat", "/sys/fs/cgroup/cpu/cpu.rt_period_us")
+    assert not newest.ok("POST", path, {"CpuRealtimePeriod": 900_000})["Warnings"]
+    assert newest.exec(container, *read) == (0, "900000\n")
+    (warning,) = newest.ok("POST", path, {"CpuRealtimeRuntime": 1000, "PidsLimit": 30})["Warnings"]
+    assert "next start" in warning
+    assert newest.inspect(container)["HostConfig"]["CpuRealtimeRuntime"] == 1000
+    assert newest.exec(container, "cat", "/sys/fs/cgroup/pids/pids.max") == (0, "30\n")
+    assert not newest.ok("POST", path, {"PidsLimit": 40})["Warnings"]
+
+
 def test_a_stop_waits_as_long_as_the_container_says(api: Api) -> None:
     container = api.run("", "sh", "-c", "trap : TERM; while :; do sleep 1; done", StopTimeout=0)
     answer = api("POST", f"/containers/{container}/stop")

@@ -1,5 +1,5 @@
 """POST /containers/{id}/update: new limits and restart policy, at once for a running container. All of it or
-nothing."""
+nothing, except for the real-time runtime."""
 
 from __future__ import annotations
 
@@ -38,6 +38,10 @@ _FIELDS = (
     "nano_cpus",
     "cpu_realtime_period",
     "cpu_realtime_runtime",
+)
+_REALTIME_STORED = (
+    "The real-time runtime is stored, but the kernel refused it for the running container. Its next start will fail "
+    "unless the parent cgroup has enough cpu.rt_runtime_us."
 )
 
 
@@ -80,14 +84,24 @@ class Updater:
                 if throttled(after) != throttled(before):
                     found += await self._deps.disk.run(self._change_devices, container, after)
                 if container.running and _limits(after) != _limits(before):
-                    await self._deps.runtime.update(container.id, oci_resources(resources(after), self._deps.host))
-                    await self._deps.disk.run(
-                        _lift_limits, self._deps.runtime.cgroup(container.record.pid), before, after
-                    )
+                    found += await self._apply(container, before, after)
                 await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
                 self._deps.events.publish("container", "update", container.id, container.attributes())
         return WarningsResponse(warnings=found)
+
+    async def _apply(self, container: Container, before: HostConfig, after: HostConfig) -> list[str]:
+        """Change the limits of a running container. Returns warnings. Raises Conflict."""
+        runtime, host = self._deps.runtime, self._deps.host
+        others = msgspec.structs.replace(resources(after), cpu_realtime_runtime=None)
+        await runtime.update(container.id, oci_resources(others, host))
+        await self._deps.disk.run(_lift_limits, runtime.cgroup(container.record.pid), before, after)
+        if after.cpu_realtime_runtime != before.cpu_realtime_runtime:
+            try:
+                await runtime.update(container.id, oci_resources(resources(after), host))
+            except Conflict:  # dockerd only stores it, so its clients expect no error
+                return [_REALTIME_STORED]
+        return []
 
     def _change_devices(self, container: Container, after: HostConfig) -> list[str]:
         """Returns warnings. Blocking. Raises InvalidArgument."""
