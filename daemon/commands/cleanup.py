@@ -75,9 +75,13 @@ def containers_run(config: Config) -> bool:
     )
 
 
+def stop_http_proxy(config: Config) -> None:
+    """Free its ports, and remove its private keys. It outlives the daemon, and does not end with the last task."""
+    asyncio.run(http_proxy.remove(config.exec_root / "http"))
+
+
 def clear_host(config: Config) -> None:
     """Remove what only containers need, after the daemon's end."""
-    asyncio.run(http_proxy.remove(config.exec_root / "http"))
     table = table_name(str(config.data_root))
     links = Links()
     try:

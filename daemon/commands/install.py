@@ -102,6 +102,7 @@ def uninstall(words: Sequence[str]) -> str:
     if DROP_IN.parent.exists():
         DROP_IN.parent.rmdir()
     _run("systemctl", "daemon-reload")
+    cleanup.stop_http_proxy(config)
     done = "shoald is stopped, and its service removed."
     if cleanup.containers_run(config):
         done += " Containers that run now run on until they end."

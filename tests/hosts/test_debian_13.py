@@ -211,3 +211,70 @@ def test_uninstalling_removes_the_zone_and_the_scopes(vm: VirtualMachine) -> Non
     vm.run("docker swarm leave --force; shoald uninstall --purge")
     assert "shoal" not in vm.run(f"{RELOAD}; firewall-cmd --get-zones; firewall-cmd --get-policies")
     eventually(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
+
+
+def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMachine) -> None:
+    vm.run("systemctl reset-failed; shoald install; docker swarm init --advertise-addr 127.0.0.1")
+    labels = "-l shoal.http.host=shop.test -l shoal.http.port=80 -l shoal.http.tls=internal"
+    vm.run(f"docker service create -q --name shop {labels} --stop-signal KILL busybox {' '.join(SERVE)}")
+    eventually(lambda: vm.ask("shoald http ca >/root/ca.pem").returncode == 0, 300)
+    fetch = "curl -fsS -m 30 --cacert /root/ca.pem --resolve shop.test:443:127.0.0.1 https://shop.test/hostname"
+    listeners = "ss -Hltnp '( sport = :80 or sport = :443 )'"
+    proxy = "pgrep -f '^[^ ]*haproxy .*/run/shoal'"
+    eventually(lambda: vm.ask(fetch).returncode == 0, 300)
+    task, pid = vm.run(fetch), vm.run(proxy)
+    assert vm.run("docker ps -q -f name=shop") == task
+
+    vm.run("systemctl stop shoald.socket shoald")
+    assert vm.run(fetch) == task
+    vm.run("systemctl start shoald")
+    vm.run(f"systemctl restart shoald & for _ in $(seq 20); do {fetch}; done; wait $!")
+    vm.run("docker service update -q --label-add shoal.http.host=shop.test,new.test shop")
+    eventually(lambda: vm.ask(fetch.replace("shop.test", "new.test")).returncode == 0, 300)
+    assert (vm.run(fetch), vm.run(proxy)) == (task, pid), "the new daemon has adopted the process"
+
+    vm.run("shoald uninstall")  # the task still runs
+    assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
+    assert vm.ask("test -e /run/shoal/http").returncode != 0, "it has the private keys"
+
+    vm.run("systemctl reset-failed; shoald install")
+    eventually(lambda: vm.ask(fetch).returncode == 0, 300)
+    vm.run("docker swarm leave --force; shoald uninstall --purge")
+    assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
+
+
+def test_replacing_docker(vm: VirtualMachine) -> None:
+    vm.write("/etc/docker/daemon.json", json.dumps({"log-opts": {"max-size": "7m"}}))
+    vm.run("systemctl reset-failed; shoald install --replace-docker")
+    docker = "env -u DOCKER_HOST docker"
+    options = "-d -m 64m --cpus 0.5 --pids-limit 20 -p 8082:80 --restart always --stop-signal KILL"
+    container = vm.run(f"{docker} run {options} busybox sh -c 'echo said | tee /f; exec {' '.join(SERVE)}'")
+
+    def check() -> None:
+        assert vm.run("systemctl is-active docker docker.socket").split() == ["active"] * 2
+        assert vm.run(f"{docker} info -f '{{{{.CgroupDriver}}}} {{{{.CgroupVersion}}}}'") == "systemd 2"
+        assert vm.api.inspect(container)["HostConfig"]["LogConfig"]["Config"]["max-size"] == "7m"
+        assert cgroup(vm, container) == f"/system.slice/docker-{container}.scope/container"
+        assert limits(vm, container) == LIMIT_FILES
+        # Monitoring tools read usage and limits in the cgroup that has the container's id in its name.
+        scope = f"/sys/fs/cgroup/system.slice/docker-{container}.scope"
+        assert int(vm.run(f"cat {scope}/memory.current")) > 0
+        assert " veth" in vm.run("ip link show master docker0")
+        assert vm.run(f"cat /var/lib/docker/overlay2/{container}/diff/f") == "said"
+        assert '"said\\n"' in vm.run(f"cat /var/lib/docker/containers/{container}/{container}-json.log")
+        eventually(lambda: from_neighbor(vm, 8082))
+
+    check()
+    vm.run("systemctl restart docker")
+    check()
+    vm.reboot()
+    vm.run(NEIGHBOR)
+    eventually(lambda: vm.api.inspect(container)["State"]["Running"])
+    check()
+
+    vm.run("shoald uninstall --purge")
+    left = "ls -d /var/lib/docker /etc/shoal/replace-docker /etc/systemd/system/docker.s* /sys/class/net/docker0"
+    assert vm.ask(left).stdout == b""
+    assert vm.ask("curl -s --unix-socket /run/docker.sock http://localhost/_ping").returncode != 0
+    eventually(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
+    assert "Traceback" not in vm.run("journalctl -u shoald")
