@@ -243,20 +243,21 @@ def first_ping(lab: Lab) -> float:
     return time.perf_counter() - began
 
 
-def memory_of(lab: Lab) -> int:
+def memory_of(lab: Lab, containers: int = RUNNING) -> int:
     """Bytes (PSS) of the engine and its helpers: all processes of the host except process 1 and the containers' own."""
 
     def settled() -> bool:
-        return sum(_command(pid)[:1] == [b"sleep"] for pid in cgroups.processes(lab.name, "m1")) >= RUNNING
+        return sum(_command(pid)[:1] == [b"sleep"] for pid in cgroups.processes(lab.name, "m1")) >= containers
 
-    until(settled, timeout_s=20, what=f"{RUNNING} containers to run")
+    until(settled, timeout_s=20, what=f"{containers} containers to run")
     init = lab.host("m1").init
     total = 0
     for pid in cgroups.processes(lab.name, "m1"):
         if _command(pid)[:1] == [b"sleep"] or (init is not None and pid == init.pid):
             continue
-        rollup = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-        total += next(int(line.split()[1]) << 10 for line in rollup if line.startswith("Pss:"))
+        with contextlib.suppress(OSError):  # a health check has just ended
+            rollup = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+            total += sum(int(line.split()[1]) << 10 for line in rollup if line.startswith("Pss:"))
     return total
 
 

@@ -77,6 +77,12 @@ def main() -> int:
     volumes.add_argument("--turns", type=int, default=3, help="of each figure (default 3)")
     store = commands.add_parser("store", help="snapshot and restore of a full store, memory of an object")
     store.add_argument("--objects", type=int, default=100_000)
+    growth = commands.add_parser("growth", help="cost per service, task and health check at 1x, 3x and 10x the size")
+    parts = ["services", "tasks", "overlay", "idle", "logs", "updates"]
+    growth.add_argument("--parts", nargs="+", choices=parts, default=parts)
+    growth.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
+    growth.add_argument("--services", type=int, default=500, help="at 10x (default 500)")
+    growth.add_argument("--tasks", type=int, default=200, help="at 10x (default 200)")
     arguments = parser.parse_args()
     if Path(sys.prefix) != ROOT / ".venv":  # started by the machine's Python
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), *sys.argv[1:]])
@@ -88,6 +94,7 @@ def main() -> int:
     from benchmarks import distribution as distribution_benchmark
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
+    from benchmarks import growth as growth_benchmark
     from benchmarks import https as https_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
@@ -114,6 +121,10 @@ def main() -> int:
             )
         elif arguments.what == "volumes":
             volumes_benchmark.run(size_mb=arguments.size, files=arguments.files, turns=arguments.turns)
+        elif arguments.what == "growth":
+            growth_benchmark.run(
+                parts=arguments.parts, engines=arguments.engines, services=arguments.services, tasks=arguments.tasks
+            )
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":

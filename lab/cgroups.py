@@ -162,14 +162,28 @@ def remove(lab: str, host: str | None = None, *, timeout_s: float = 10.0) -> Non
 
 def processor_s(lab: str, host: str) -> float:
     """The CPU time of all that ever ran on a host, in seconds."""
-    for directory in (hierarchy.mount / CGROUP / lab / host for hierarchy in hierarchies()):
-        if (usage := directory / "cpuacct.usage").exists():
-            return int(usage.read_text()) / 1e9
-        if (usage := directory / "cpu.stat").exists():
-            told = dict(line.split() for line in usage.read_text().splitlines())
-            if "usage_usec" in told:
-                return int(told["usage_usec"]) / 1e6
-    raise LabError(f"no cgroup of host {host} accounts for CPU time")
+    return _cpu_usage_s(_cpu_accounting(lab, host))
+
+
+def engine_cpu_s(lab: str, host: str) -> float:
+    """The same without the containers' own processes."""
+    root = _cpu_accounting(lab, host)
+    containers = [child for child in root.iterdir() if child.is_dir() and child.name != V2_LEAF]
+    return _cpu_usage_s(root) - sum(map(_cpu_usage_s, containers))
+
+
+def _cpu_accounting(lab: str, host: str) -> Path:
+    for hierarchy in sorted(hierarchies(), key=lambda each: each.v2):  # beside version 1, containers don't use 2
+        directory = hierarchy.mount / CGROUP / lab / host
+        if (directory / ("cpu.stat" if hierarchy.v2 else "cpuacct.usage")).exists():
+            return directory
+    raise LabError(f"no cgroup of host {host} counts CPU time")
+
+
+def _cpu_usage_s(directory: Path) -> float:
+    if (usage := directory / "cpuacct.usage").exists():
+        return int(usage.read_text()) / 1e9
+    return int(dict(line.split() for line in (directory / "cpu.stat").read_text().splitlines())["usage_usec"]) / 1e6
 
 
 def _directories(lab: str, host: str | None) -> Iterator[Path]:
