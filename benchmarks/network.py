@@ -18,7 +18,8 @@ from benchmarks.results import keep, summary
 from lab import swarm
 from lab.lab import Lab, running
 from lab.wait import until
-from worker.engine.networks.kernel.nft import Context
+from worker.engine.networks.kernel import nftelements
+from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.syscalls import netns
 
@@ -78,17 +79,18 @@ def one_among_many(times: int) -> dict[str, float]:
     before: dict[str, tuple[str, ...]] = {vip: tuple(f"10.201.0.{last}" for last in range(BACKENDS)) for vip in address}
 
     def work() -> list[float]:
-        context = Context()
-        context.run(loadbalancer.whole_client(before))
+        apply_here(loadbalancer.whole_client(before))
+        connection = nftelements.connect()
         taken: list[float] = []
         now: dict[str, tuple[str, ...]] = {address[0]: before[address[0]]}
         for turn in range(times):
             after: dict[str, tuple[str, ...]] = {address[0]: (f"10.202.0.{turn % 250}", "10.201.0.1")}
             begun = time.monotonic()
-            context.run(loadbalancer.change_client(now, after))
+            difference = loadbalancer.difference(now, after)
+            nftelements.commit(connection, nftelements.transaction(loadbalancer.TABLE, *difference))
             taken.append(time.monotonic() - begun)
             now = after
-        context.free()
+        connection.close()
         return taken
 
     return summary(netns.in_new(work))
@@ -147,13 +149,10 @@ def seconds_to_every_table(lab: Lab, clients: dict[str, int], number: int) -> fl
     state = ("service", "ps", "--format", "{{.CurrentState}}", name)
     until(lambda: lab.docker("m1", *state).startswith("Running"), timeout_s=30, what=name, interval_s=0.01)
     begun = time.monotonic()
-    chain = loadbalancer.chain_of(vip)
 
     def there(host: str) -> bool:
-        listed = lab.run(
-            host, "nsenter", "-t", str(clients[host]), "-n", "nft", "list", "chain", "ip", loadbalancer.TABLE, chain
-        )
-        return "dnat" in listed.stdout
+        command = f"list map ip {loadbalancer.TABLE} vips"
+        return f"{vip} : jump" in lab.run(host, "nsenter", "-t", str(clients[host]), "-n", "nft", command).stdout
 
     for host in clients:
         until(lambda host=host: there(host), timeout_s=10, what=f"{name} on {host}", interval_s=0.01)  # type: ignore[misc]

@@ -12,7 +12,7 @@ from lab.lab import Lab
 from lab.wait import until
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.overlay import loadbalancer
-from worker.engine.networks.overlay.ingress import host_targets, ingress_targets
+from worker.engine.networks.overlay.meshplan import host_targets, ingress_targets
 from worker.engine.networks.overlay.state import OverlayState
 from worker.engine.syscalls import netns
 

@@ -181,17 +181,12 @@ def deviations(lab: Lab, network: str, host: str, wanted: Truth, *, connect: boo
 
 def _balancing(listed: list[dict[str, Any]]) -> dict[str, set[str]]:
     """VIP to backends, of a table's listing."""
-    chains: dict[str, set[str]] = {}
-    found: dict[str, set[str]] = {}
-    for item in listed:
-        if "rule" in item and item["rule"]["chain"].startswith("v"):
-            text = json.dumps(item["rule"]["expr"])
-            chains.setdefault(item["rule"]["chain"], set()).update(w for w in text.split('"') if w.count(".") == 3)
-    for item in listed:
-        for element in item.get("map", {}).get("elem", []):
-            found[element[0]] = chains.get(element[1]["jump"]["target"], set())
-        for element in item.get("set", {}).get("elem", []):
-            found[element] = set()
+    elements = {each["name"]: each.get("elem", []) for item in listed for each in item.values() if "elem" in each}
+    found: dict[str, set[str]] = {vip: set() for vip in elements.get("vips_refused", [])}
+    served = {vip for vip, _ in elements.get("vips", [])}
+    for key, backend in elements.get("vips_backends", []):
+        if key["concat"][0] in served:
+            found.setdefault(key["concat"][0], set()).add(backend)
     return found
 
 

@@ -99,9 +99,8 @@ def get(lab: Lab, host: str, container: str, url: str) -> str:
 def backends(lab: Lab, host: str, container: str, service_vip: str) -> set[str]:
     """Where a container's own table sends connections to a VIP, as the kernel says."""
     pid = cli(lab, host).inspect(container)["State"]["Pid"]
-    chain = "v" + "".join(f"{int(part):02x}" for part in service_vip.split("."))
-    listed = lab.run(host, "nsenter", "-t", str(pid), "-n", "nft", "list", "chain", "ip", "shoal_lb", chain)
-    return set(re.findall(r"(\d+\.\d+\.\d+\.\d+)", listed.stdout))
+    listed = lab.run(host, "nsenter", "-t", str(pid), "-n", "nft", "list map ip shoal_lb vips_backends")
+    return set(re.findall(rf"\b{re.escape(service_vip)} \. \d+ : ([\d.]+)", listed.stdout))
 
 
 def check(lab: Lab, host: str) -> dict[str, Any]:

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-import errno
-import socket
 import struct
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -24,28 +19,22 @@ from api.types.dataplane import (
     OverlayService,
 )
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
-from lab.wait import until
 from tests.support.overlay_state import HERE, THERE, overlay, service, task
 from worker.engine.networks.dns.swarmnames import OverlayNames
 from worker.engine.networks.endpoints import overlay_endpoint
 from worker.engine.networks.firewall.rules import ANY, ANY6
-from worker.engine.networks.firewall.watch import Change, changes
-from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
+from worker.engine.networks.firewall.watch import Change, Commit, changes
 from worker.engine.networks.kernel.netlink import attribute
-from worker.engine.networks.kernel.nft import Context, apply_here
-from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.listenaddresses import HostAddresses, addresses, listen_address, number
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, SandboxRecord
-from worker.engine.networks.overlay import loadbalancer, vxlan
-from worker.engine.networks.overlay.ingress import host_targets, ingress_targets, proxy_entries, udp_gone
+from worker.engine.networks.overlay import vxlan
+from worker.engine.networks.overlay.meshplan import host_targets, ingress_targets, proxy_entries, udp_gone
 from worker.engine.networks.overlay.overlays import record_of
 from worker.engine.networks.overlay.state import OverlayState, changed_backends, ended_tasks
 from worker.engine.networks.proxy.table import Entry
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.store import NetworkStore, shown
-from worker.engine.syscalls import netns
 
 
 def state(*services: OverlayService, networks: tuple[Overlay, ...] = ()) -> OverlayState:
@@ -278,107 +267,6 @@ def test_the_number_of_a_socket_tells_its_place(where: tuple[str, int]) -> None:
     assert number((ANY, 80)) == 80
 
 
-# --- tables ---------------------------------------------------------------------------------------------------------
-
-STATES: list[dict[str, tuple[str, ...]]] = [
-    {},
-    {"10.1.0.2": ()},
-    {"10.1.0.2": ("10.1.0.3",), "10.1.0.9": ()},
-    {"10.1.0.2": ("10.1.0.3", "10.1.0.4"), "10.1.0.9": ("10.1.0.6",)},
-    {"10.1.0.9": ("10.1.0.6", "10.1.0.7", "10.1.0.8"), "fd00::a01:2": ("fd00::a01:3", "fd00::a01:4")},
-    {"fd00::a01:2": ("fd00::a01:4",), "fd00::a01:9": ()},
-]
-
-
-@pytest.mark.root
-@pytest.mark.parametrize("before", STATES)
-@pytest.mark.parametrize("after", STATES)
-def test_changing_a_table_comes_to_the_same_as_writing_it_again(
-    before: dict[str, tuple[str, ...]], after: dict[str, tuple[str, ...]]
-) -> None:
-    def listed(*transactions: str) -> list[str]:
-        context = Context()
-        try:
-            for commands in transactions:
-                if commands:
-                    context.run(commands)
-            tables = (context.run(f"list table {family} {loadbalancer.TABLE}") for family in ("ip", "ip6"))
-            return loadbalancer.tokens("".join(tables))
-        finally:
-            context.free()
-
-    change = loadbalancer.change_client(before, after)
-    changed = netns.in_new(lambda: listed(loadbalancer.whole_client(before, ipv6=True), change))
-    anew = netns.in_new(lambda: listed(loadbalancer.whole_client(after, ipv6=True)))
-    assert changed == anew
-
-
-MESH_STATES: list[dict[loadbalancer.Entrance, list[tuple[str, int]]]] = [
-    {},
-    {("tcp", 80, "192.0.2.1"): [("10.1.0.3", 80)], ("udp", 53, "192.0.2.1"): [], ("tcp", 81): [("10.1.0.6", 8081)]},
-    {("tcp", 80, "192.0.2.1"): [], ("tcp", 80, "192.0.2.2"): [("10.1.0.3", 80), ("10.1.0.4", 80)]},
-    {("tcp", 80): []},
-    {("tcp", 80): [("10.1.0.3", 80)], ("udp", 53): []},
-    {("tcp", 80): [("10.1.0.3", 80), ("10.1.0.4", 80)], ("tcp", 81): [("10.1.0.6", 8081)]},
-    {("udp", 53): [("10.1.0.3", 53)], ("tcp", 81): [("10.1.0.6", 8081), ("10.1.0.7", 8081)]},
-]
-
-
-@pytest.mark.root
-@pytest.mark.parametrize("before", MESH_STATES)
-@pytest.mark.parametrize("after", MESH_STATES)
-def test_changing_the_mesh_comes_to_the_same_as_writing_it_again(
-    before: loadbalancer.Publications, after: loadbalancer.Publications
-) -> None:
-    def listed(table: str, *transactions: str) -> list[str]:
-        context = Context()
-        try:
-            for commands in transactions:
-                if commands:
-                    context.run(commands)
-            return loadbalancer.tokens(context.run(f"list table ip {table}"))
-        finally:
-            context.free()
-
-    for table, whole in (
-        ("shoal_mesh", lambda state: loadbalancer.whole_mesh("shoal_mesh", state)),
-        (loadbalancer.INGRESS_SANDBOX, lambda state: loadbalancer.whole_ingress_sandbox(state, "eth0")),
-    ):
-        if table == loadbalancer.INGRESS_SANDBOX and any(len(key) == 3 for key in (*before, *after)):
-            continue  # the ingress sandbox's ports answer on all of its addresses
-        step = loadbalancer.change_publications(table, before, after)
-        changed = netns.in_new(partial(listed, table, whole(before), step))
-        assert changed == netns.in_new(partial(listed, table, whole(after)))
-
-
-@pytest.mark.root
-def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
-    publications = {("tcp", 80): [("10.0.0.1", 80), ("10.0.0.2", 81)], ("tcp", 81): [], ("udp", 53): [("10.0.0.1", 53)]}
-
-    def listed(commands: str, table: str) -> str:
-        context = Context()
-        try:
-            context.run(commands)
-            context.run(commands)  # replaces itself
-            return context.run(f"list table ip {table}")
-        finally:
-            context.free()
-
-    host = netns.in_new(lambda: listed(loadbalancer.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh"))
-    gate = netns.in_new(
-        lambda: listed(loadbalancer.whole_ingress_sandbox(publications, "eth0"), loadbalancer.INGRESS_SANDBOX)
-    )
-    assert "0 : 10.0.0.1 . 80, 1 : 10.0.0.2 . 81" in host
-    assert "elements = { 81 }" in host
-    assert "masquerade" not in host, "the client's address is kept"
-    assert 'oifname "eth0" ct status dnat masquerade' in gate
-
-
-def test_two_listings_of_one_table_have_the_same_tokens() -> None:
-    assert loadbalancer.tokens("{ 1 : a, 2 : b }") == loadbalancer.tokens("{ 2 : b, 1 : a }")
-    assert loadbalancer.tokens("{ 1 : a }") != loadbalancer.tokens("{ 1 : b }")
-
-
 def test_hardware_addresses_follow_from_addresses() -> None:
     assert vxlan.mac("10.1.0.3") == "02:42:0a:01:00:03"
 
@@ -390,118 +278,12 @@ def test_netlink_messages_are_told_apart_and_broken_ones_end_the_search() -> Non
     filters = b"\2\0\0\0" + attribute(1, b"filter\0")  # of its family, then its name
     assert list(changes(message(10 << 8 | 2, filters) + message(10 << 8 | 15) + message(10 << 8 | 6, filters))) == [
         Change("filter", deleted=True),
+        Commit(by_shoald=False),
         Change("filter", deleted=False),
     ]
     assert list(changes(message(9 << 8 | 2, filters))) == []
     assert list(changes(message(10 << 8 | 2, length=3))) == []
     assert list(changes(b"short")) == []
-
-
-@pytest.mark.root
-def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
-    def inside() -> tuple[list[bytes], int, int]:
-        with RouteSocket() as route:
-            route.up(1)
-            for last in (2, 3, 4):
-                route.add_address(1, f"10.5.0.{last}", 32)
-        old, new, client = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(3))
-        with old, new, client:
-            for each, address in ((old, "10.5.0.3"), (new, "10.5.0.4")):
-                each.bind((address, 99))
-                each.settimeout(2)
-            before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
-            apply_here(loadbalancer.whole_client(before))
-            client.connect(("10.5.0.2", 99))
-            client.send(b"first")
-            seen = [old.recv(9)]
-            apply_here(loadbalancer.change_client(before, after))
-            others = forget_backends({"10.5.0.4"})
-            forgotten = forget_backends({"10.5.0.3"})
-            client.send(b"second")
-            return [*seen, new.recv(9)], others, forgotten
-
-    assert netns.in_new(inside) == ([b"first", b"second"], 0, 1)
-
-
-@pytest.mark.root
-def test_a_virtual_ipv6_address_leads_to_who_serves_it_now_and_refuses_without() -> None:
-    vip, first, second = places = [f"fd00::{last}" for last in (2, 3, 4)]
-
-    def usable(address: str) -> bool:
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
-            probe.settimeout(0.1)
-            with contextlib.suppress(OSError):
-                probe.sendto(b"self", probe.getsockname())
-                return probe.recv(9) == b"self"
-            return False
-
-    def inside() -> tuple[bytes, int, bytes]:
-        sysctl("ipv6/conf/all/disable_ipv6", "0")
-        with RouteSocket() as route:
-            route.up(1)
-            for address in places:
-                route.add_address6(1, address, 128)
-        until(lambda: all(map(usable, places)), timeout_s=5, what="the kernel to take packets for the addresses")
-        old, new, client = (socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) for _ in range(3))
-        with old, new, client:
-            for each, address in ((old, first), (new, second)):
-                each.bind((address, 99))
-                each.settimeout(2)
-            apply_here(loadbalancer.whole_client({vip: (first,)}, ipv6=True))
-            client.connect((vip, 99))
-            client.send(b"one")
-            seen = old.recv(9)
-            apply_here(loadbalancer.change_client({vip: (first,)}, {vip: (second,)}))
-            forgotten = forget_backends({first, "10.5.0.3"})
-            client.send(b"two")
-            seen += new.recv(9)
-        apply_here(loadbalancer.change_client({vip: (second,)}, {vip: ()}))
-        with socket.socket(socket.AF_INET6) as refused:
-            refused.settimeout(2)
-            refused.bind((first, 0))
-            return seen, forgotten, refused.connect_ex((vip, 99))
-
-    assert netns.in_new(inside) == (b"onetwo", 1, errno.ECONNREFUSED)
-
-
-TCP_REPAIR = 19
-"""Linux: a socket in this state closes without a word, as one does whose last words are lost."""
-
-
-@pytest.mark.root
-def test_who_uses_a_port_again_is_not_led_to_a_task_that_is_gone() -> None:
-    def inside() -> tuple[int, int, bytes]:
-        with RouteSocket() as route:
-            route.up(1)
-            for last in (2, 3, 4):
-                route.add_address(1, f"10.5.0.{last}", 32)
-        before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
-        apply_here(loadbalancer.whole_client(before))
-
-        @contextmanager
-        def connected() -> Iterator[socket.socket]:
-            with socket.socket() as client:
-                client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                client.settimeout(2)
-                client.bind(("10.5.0.2", 5000))
-                client.connect(("10.5.0.2", 99))
-                yield client
-
-        with socket.create_server(("10.5.0.3", 99)) as old, connected() as client, old.accept()[0] as there:
-            for end in (client, there):
-                end.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
-        apply_here(loadbalancer.change_client(before, after))
-        with socket.create_server(("10.5.0.4", 99)) as new:
-            with pytest.raises(ConnectionRefusedError), connected():
-                pass
-            others = forget_ended({"10.5.0.4", "10.5.0.9"})
-            forgotten = forget_ended({"10.5.0.3"})
-            with connected() as client, new.accept()[0] as there:
-                client.send(b"here")
-                return others, forgotten, there.recv(9)
-
-    assert netns.in_new(inside) == (0, 1, b"here")
 
 
 def test_only_udp_ports_have_flows_to_forget() -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from api.errors import NotSupported
 from api.types.dataplane import Overlay, OverlayChange, OverlayPool
@@ -30,21 +31,17 @@ async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Pa
     sandbox = SandboxRecord(
         id="s1", container_id="c1", container_name="web.1", mode="bridge", netns=str(tmp_path / "gone"), directory=""
     )
-    held, ends = [sandbox], False
-
-    def sandboxes() -> list[SandboxRecord]:
-        found = list(held)
-        if ends:
-            held.clear()
-        return found
-
+    held = [replace(sandbox, endpoints=(EndpointRecord(id="e1", network_id="net", network_name="net", overlay=True),))]
     esp = Esp(tmp_path, SystemClock())
-    overlays = Overlays(cast(Any, None), tmp_path / "overlay", cast(Any, None), sandboxes, esp, standby(tmp_path))
-    overlays._clients["s1"] = {}
+    overlays = Overlays(cast(Any, None), tmp_path / "overlay", cast(Any, None), lambda: held, esp, standby(tmp_path))
+    overlays.state.networks["net"] = _network("net")
     try:
+        with pytest.raises(FileNotFoundError):
+            await overlays.settle(held[0])
+        del overlays.state.networks["net"]
         (failure,) = (await overlays.check()).failures
         assert failure.startswith("balancing of web.1: ")
-        ends = True
+        held.clear()
         report = await overlays.check()
         assert (report.failures, report.repairs) == ((), ())
     finally:

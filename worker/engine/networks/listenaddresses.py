@@ -7,6 +7,7 @@ are IPv4. So they end in the proxy, as do the connections that need a PROXY prot
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
@@ -40,11 +41,19 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
 def number(location: ListenAddress) -> int:
     """The proxy's number for its listening socket: for ANY the port, as in earlier releases."""
     address, port = location
-    known = int(IPv6Address(address)) | _IPV6 if ":" in address else int(IPv4Address(address))
-    return known << _PORT_BITS | port
+    return _address_number(address) << _PORT_BITS | port
 
 
 def listen_address(number: int) -> ListenAddress:
     """The reverse of `number`."""
-    known, port = number >> _PORT_BITS, number & ((1 << _PORT_BITS) - 1)
-    return str(IPv6Address(known ^ _IPV6) if known & _IPV6 else IPv4Address(known)), port
+    return _address(number >> _PORT_BITS), number & ((1 << _PORT_BITS) - 1)
+
+
+@lru_cache(maxsize=256)
+def _address_number(address: str) -> int:
+    return int(IPv6Address(address)) | _IPV6 if ":" in address else int(IPv4Address(address))
+
+
+@lru_cache(maxsize=256)
+def _address(number: int) -> str:
+    return str(IPv6Address(number ^ _IPV6) if number & _IPV6 else IPv4Address(number))

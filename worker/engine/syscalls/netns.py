@@ -9,7 +9,7 @@ from __future__ import annotations
 import ctypes
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
@@ -132,14 +132,32 @@ def call(path: Path, work: Callable[[], T]) -> T:
     the errors of `work`."""
 
     def body() -> T:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
-        finally:
-            os.close(descriptor)
+        _enter(path)
         return work()
 
     return _in_thread(body)
+
+
+def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
+    """As `call` for many namespaces, in one thread. A namespace that can't be entered is skipped."""
+
+    def body() -> None:
+        for path, work in visits:
+            try:
+                _enter(path)
+            except OSError:
+                continue
+            work()
+
+    _in_thread(body)
+
+
+def _enter(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
+    finally:
+        os.close(descriptor)
 
 
 def in_new(work: Callable[[], T]) -> T:

@@ -1,7 +1,7 @@
 """Notices when another program changes firewall rules that matter to us.
 
-The kernel reports every change to every listener (netlink group NFNLGRP_NFTABLES), also our own transactions. After
-those, the check finds nothing wrong. Source: include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
+The kernel reports every change to every listener (netlink group NFNLGRP_NFTABLES), and ends each transaction with
+the name of the thread that made it. Source: include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from worker.engine.networks.kernel.netlink import attributes
+from worker.engine.networks.kernel.nfthelper import THREAD_NAME
 
 _NETLINK_NETFILTER, _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 12, 270, 1, 7
 _SUBSYSTEM_NFTABLES = 10
@@ -23,6 +24,8 @@ _ADDITIONS = {3, 6}
 """NFT_MSG_NEWCHAIN (also of a changed policy), NEWRULE."""
 _TABLE = 1
 """The attribute with the table's name, in all of these messages."""
+_END, _AUTHOR = 15, 3
+"""NFT_MSG_NEWGEN, and its attribute with the thread's name."""
 _FAMILY_HEADER_BYTES = 4
 _HEADER = struct.Struct("=IHHII")
 _RECEIVE_BYTES = 1 << 16
@@ -36,27 +39,38 @@ class Change(msgspec.Struct, frozen=True):
     """Something was taken away; else a chain or rule was added."""
 
 
-def changes(data: bytes) -> Iterator[Change]:
+class Commit(msgspec.Struct, frozen=True):
+    """The end of a transaction."""
+
+    by_shoald: bool
+
+
+def changes(data: bytes) -> Iterator[Change | Commit]:
     """The changes in a datagram of netlink messages; other messages are skipped. Pure."""
     at = 0
     while at + _HEADER.size <= len(data):
         length, kind, _, _, _ = _HEADER.unpack_from(data, at)
         if length < _HEADER.size:
             return
-        if kind >> 8 == _SUBSYSTEM_NFTABLES and kind & 0xFF in _DELETIONS | _ADDITIONS:
+        if kind >> 8 == _SUBSYSTEM_NFTABLES and kind & 0xFF in {*_DELETIONS, *_ADDITIONS, _END}:
             about = attributes(data[at + _HEADER.size + _FAMILY_HEADER_BYTES : at + length])
-            yield Change(about.get(_TABLE, b"").rstrip(b"\0").decode(errors="replace"), kind & 0xFF in _DELETIONS)
+            if kind & 0xFF == _END:
+                yield Commit(about.get(_AUTHOR, b"").rstrip(b"\0") == THREAD_NAME)
+            else:
+                yield Change(about.get(_TABLE, b"").rstrip(b"\0").decode(errors="replace"), kind & 0xFF in _DELETIONS)
         at += (length + 3) & ~3
 
 
 class RuleWatcher:
-    """Calls `noticed` from the event loop after each change that `concerns` us. `open` must run in the host's
-    namespace."""
+    """Calls `noticed` from the event loop after each change that `concerns` us, unless shoald made it. `open` must run
+    in the host's namespace."""
 
     def __init__(self, noticed: Callable[[], None], concerns: Callable[[Change], bool]) -> None:
         self._noticed = noticed
         self._concerns = concerns
         self._socket: socket.socket | None = None
+        self._suspect = False
+        """The transaction that is being reported concerns us."""
 
     def open(self) -> None:
         """Raises OSError when the kernel has no nftables."""
@@ -89,6 +103,10 @@ class RuleWatcher:
             except OSError:
                 found = True  # messages were lost, and one of them may concern us
                 continue
-            found = found or any(map(self._concerns, changes(data)))
+            for change in changes(data):
+                if isinstance(change, Change):
+                    self._suspect = self._suspect or self._concerns(change)
+                else:
+                    found, self._suspect = found or (self._suspect and not change.by_shoald), False
         if found:
             self._noticed()

@@ -29,11 +29,10 @@ def host_addresses(owner: str) -> list[AddressSeen]:
     seen: list[AddressSeen] = []
     with RouteSocket() as route:
         found = route.addresses()
-        names = {link.index: link.name for link in route.all_links()} if found else {}
-        for index in dict.fromkeys(index for index, _ in found if index in names):
+        for index in dict.fromkeys(index for index, _ in found):
             with suppress(OSError):  # the link has just gone
-                ours = route.owner(index) == owner
-                seen += [AddressSeen(names[index], address, ours) for on, address in found if on == index]
+                name, ours = socket.if_indextoname(index), route.owner(index) == owner
+                seen += [AddressSeen(name, address, ours) for on, address in found if on == index]
     return seen
 
 

@@ -192,3 +192,14 @@ def apply_here(commands: str) -> None:
         context.run(commands)
     finally:
         context.free()
+
+
+def list_here(*tables: str) -> str:
+    """The listing of tables (`ip NAME`) in the calling thread's namespace; empty if one is missing. Blocking."""
+    context = Context()
+    try:
+        return "".join(context.run(f"list table {table}") for table in tables)
+    except Internal:
+        return ""
+    finally:
+        context.free()

@@ -32,10 +32,17 @@ OK, FAILED = 0, 1
 """Response types."""
 CONTEXTS_MAX = 256
 """Each context uses at most three descriptors. More contexts wait for a free one."""
+THREAD_NAME = b"shoald-nft"
+"""Of the threads that change rules. The kernel reports it with each transaction."""
 
+_PR_SET_NAME = 15
 _HEADER = struct.Struct("=BI")
 _NFT_CTX_OUTPUT_JSON = 1 << 4
 _CLONE_NEWNET = 0x40000000
+
+
+def name_thread() -> None:
+    libc.prctl(_PR_SET_NAME, THREAD_NAME, 0, 0, 0)
 
 
 def send_frame(connection: socket.socket, kind: int, body: bytes) -> None:
@@ -100,6 +107,7 @@ class _Server:
             threading.Thread(target=self._serve, args=descriptors, daemon=True).start()
 
     def _serve(self, descriptor: int, namespace: int) -> None:
+        name_thread()
         try:
             with socket.socket(fileno=descriptor) as connection:
                 problem = self._prepare(namespace)

@@ -219,7 +219,7 @@ class Attachments:
         """The managers have said something new."""
         event, self._notified = self._notified, asyncio.Event()
         event.set()
-        self._returned &= {service.id for service in self._state.services.values()}
+        self._returned &= {service.id for service in self._state.standalone.values()}
         self.tidy()
 
     def tidy(self) -> None:
@@ -249,13 +249,14 @@ class Attachments:
                 await asyncio.sleep(RETRY_S)
 
     def _surplus(self) -> list[str]:
+        if not self._state.standalone:
+            return []
         held = {(made.network_id, box.container_id) for box in self._sandboxes() for made in box.endpoints}
         return [
             service.id
-            for service in self._state.services.values()
+            for service in self._state.standalone.values()
             for task in service.tasks
-            if service.standalone
-            and service.id not in self._returned
+            if service.id not in self._returned
             and task.node == self._state.networks[service.network_id].local
             and (service.network_id, task.container_id) not in held
             and task.container_id not in self._coming
@@ -263,8 +264,7 @@ class Attachments:
 
     def _attachments_of(self, container_id: str) -> list[str]:
         """Keys of the container's attachments."""
-        services = self._state.services.items()
-        return [key for key, one in services if one.standalone and one.tasks[0].container_id == container_id]
+        return [key for key, one in self._state.standalone.items() if one.tasks[0].container_id == container_id]
 
 
 def _refs(request: NetworkRequest) -> Iterable[str]:

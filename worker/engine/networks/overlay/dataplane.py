@@ -99,9 +99,9 @@ class DataPlane:
         await self.set_reachability(self._nodes)
         await asyncio.sleep(LEAVE_S)
 
-    async def check(self) -> Report:
-        """Compare the kernel with the managers' state, and repair the kernel."""
-        report = await self._overlays.check()
+    async def check(self, *, full: bool = True) -> Report:
+        """Compare the kernel with the managers' state, and repair the kernel. `full`: see `Overlays.check`."""
+        report = await self._overlays.check(full=full)
         for name, part in (("rules of the host", self._rules.check), ("routing mesh", self._mesh.check)):
             try:
                 wrong = await part()
@@ -139,7 +139,7 @@ class DataPlane:
                     await self._rules.check()
                     await self._mesh.check()
                 else:
-                    await self.check()
+                    await self.check(full=False)
             except (ShoalError, OSError) as error:
                 log.error("data plane not checked error=%s", error)
                 self._behind = True

@@ -1,20 +1,29 @@
-"""The nftables rules for load balancing, as text: VIPs in a container's namespace, and published ports on the host and
-in the ingress sandbox of the routing mesh. Pure.
+"""The nftables tables for load balancing: VIPs in a container's namespace, and published ports on the host and in the
+ingress sandbox of the routing mesh. Pure.
 
-Each service has its own chain, which a verdict map selects. So a change of one service's backends is one small
-transaction, however many services exist. Source addresses stay, except in the ingress sandbox: answers must come back
-to the ingress sandbox. Connections to a VIP or port without a backend are refused at once.
+A table has the same rules for any number of services. Services and their backends are elements of maps, so a change is
+a few added or deleted elements (`difference`).
+
+The backends of a service fill the slots 0 to n - 1. A rule can draw a random number only below a constant, so there is
+a chain for each power of two, and a verdict map jumps to the smallest chain that covers n. The chain draws again when
+it hits an empty slot.
+
+Source addresses stay, except in the ingress sandbox: responses must come back to it. Connections to a VIP or port
+without a backend are refused at once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from ipaddress import ip_address
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, TypeVar
 
-from worker.engine.networks.firewall import quote
+from worker.engine.networks.kernel.nftelements import Element, Field, address, integer, port, protocol
 
 TABLE = "shoal_lb"
 INGRESS_SANDBOX = "shoal_gate"
+DRAWS = 7
+"""Then a slot of the lower half is taken. So a backend gets at most 1 % more or less than its share."""
+SLOTS_MIN = 4
 
 Backends = Mapping[str, Sequence[str]]
 """Addresses of the serving tasks by VIP."""
@@ -24,240 +33,176 @@ Entrance = tuple[str, int] | tuple[str, int, str]
 """(protocol, port), and the IPv4 address of the host if the port answers on this address alone."""
 Publications = Mapping[Entrance, Sequence[Target]]
 """Targets by entrance. Connections to an entrance without targets are refused."""
+T = TypeVar("T")
 
 
-def _spread(targets: Sequence[str]) -> str:
-    """A rule that sends each new connection to a random target."""
-    if len(targets) == 1:
-        return f"dnat to {quote.address(targets[0])}"
-    elements = ", ".join(f"{number} : {quote.address(target)}" for number, target in enumerate(targets))
-    return f"dnat to numgen random mod {len(targets)} map {{ {elements} }}"
+class _Lookup(NamedTuple):
+    """How a table finds the service of a packet, and what it changes."""
+
+    family: str
+    name: str
+    key: str
+    target: str
+
+    @property
+    def backends(self) -> str:
+        return f"{self.name}_backends"
+
+    @property
+    def refused(self) -> str:
+        return f"{self.name}_refused"
+
+    def chain(self, slots: int) -> str:
+        return f"{self.name}_{slots}"
 
 
-def _spread_ports(targets: Sequence[Target]) -> str:
-    if len(targets) == 1:
-        return f"dnat to {quote.address(targets[0][0])}:{targets[0][1]}"
-    elements = ", ".join(
-        f"{number} : {quote.address(address)} . {port}" for number, (address, port) in enumerate(targets)
-    )
-    return f"dnat ip to numgen random mod {len(targets)} map {{ {elements} }}"
+_VIPS = {family: _Lookup(family, "vips", f"{family} daddr", f"{family} daddr") for family in ("ip", "ip6")}
+_PORTS = _Lookup("ip", "ports", "meta l4proto . th dport", "ip daddr . th dport")
+_ADDRESS_PORTS = _Lookup("ip", "address_ports", "ip daddr . meta l4proto . th dport", "ip daddr . th dport")
 
 
-def chain_of(vip: str) -> str:
-    return f"v{ip_address(vip).packed.hex()}"
+def slots_for(backends: Iterable[Sequence[object]]) -> int:
+    """The largest chain that a table needs. A table with smaller chains must be replaced."""
+    return max(SLOTS_MIN, _power_of_two(max(map(len, backends), default=1)))
 
 
-def family(vip: str) -> str:
-    """The family of the table for a VIP."""
-    return "ip6" if ":" in vip else "ip"
+def _power_of_two(count: int) -> int:
+    return 1 << (count - 1).bit_length()
 
 
-def whole_client(backends: Backends, *, ipv6: bool = False) -> str:
-    """Commands that replace the tables of a container's namespace in one transaction. Without `ipv6`, the IPv6 table
-    stays as it is."""
-    return "\n".join(line for word in (("ip", "ip6") if ipv6 else ("ip",)) for line in _client_table(word, backends))
+def in_slots(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
+    """`after` in the order that leaves most backends in their slots."""
+    wanted = dict.fromkeys(after)
+    kept = before[: len(wanted)]
+    placed = set(kept)
+    others = (each for each in wanted if each not in placed)
+    return (*[each if each in wanted else next(others) for each in kept], *others)
 
 
-def _client_table(word: str, all_backends: Backends) -> Iterable[str]:
-    backends = {vip: targets for vip, targets in all_backends.items() if family(vip) == word}
-    jumps = ", ".join(f"{vip} : jump {chain_of(vip)}" for vip, targets in backends.items() if targets)
-    dead = ", ".join(quote.address(vip) for vip, targets in backends.items() if not targets)
-    kind, unreachable = ("ipv6_addr", "icmpv6") if word == "ip6" else ("ipv4_addr", "icmp")
-    return (
-        f"add table {word} {TABLE}",
-        f"delete table {word} {TABLE}",
-        f"table {word} {TABLE} {{",
-        *(f"  chain {chain_of(vip)} {{ {_spread(targets)}; }}" for vip, targets in backends.items() if targets),
-        f"  map vips {{ type {kind} : verdict; {_elements(jumps)} }}",
-        f"  set dead {{ type {kind}; {_elements(dead)} }}",
-        f"  chain output {{ type nat hook output priority -90; policy accept; {word} daddr vmap @vips; }}",
-        "  chain refuse { type filter hook output priority 0; policy accept;",
-        f"    {word} daddr @dead meta l4proto tcp reject with tcp reset",
-        f"    {word} daddr @dead reject with {unreachable} type port-unreachable",
-        "  }",
-        "}",
-    )
+def difference(before: Backends | Publications, after: Backends | Publications) -> tuple[set[Element], set[Element]]:
+    """The elements to delete and to add. Raises Internal for an invalid address."""
+    old, new = set(_elements(before, after)), set(_elements(after, before))
+    return old - new, new - old
 
 
-def _elements(text: str) -> str:
-    return f"elements = {{ {text} }};" if text else ""
-
-
-def change_client(before: Backends, after: Backends) -> str:
-    """Commands for the differences between two states of a container's table."""
-    lines: list[str] = []
-    for vip, targets in after.items():
-        had = before.get(vip)
-        if had is not None and list(had) == list(targets):
+def _elements(services: Backends | Publications, other: Backends | Publications | None = None) -> Iterator[Element]:
+    """Without the backends that have the same slot in `other`."""
+    same: Mapping[object, Sequence[object]] = dict(other.items()) if other else {}
+    for service, targets in services.items():
+        lookup, key = _key(service)
+        if not targets:
+            yield Element(lookup.family, lookup.refused, key)
             continue
-        if had is not None:
-            lines += _take_out(vip, had)
-        if targets:
-            chain = chain_of(vip)
-            lines.append(f"add chain {family(vip)} {TABLE} {chain}")
-            lines.append(f"add rule {family(vip)} {TABLE} {chain} {_spread(targets)}")
-            lines.append(f"add element {family(vip)} {TABLE} vips {{ {vip} : jump {chain} }}")
-        else:
-            lines.append(f"add element {family(vip)} {TABLE} dead {{ {quote.address(vip)} }}")
-    for vip, had in before.items():
-        if vip not in after:
-            lines += _take_out(vip, had)
-    return "\n".join(lines)
+        yield Element(lookup.family, lookup.name, key, chain=lookup.chain(_power_of_two(len(targets))))
+        theirs = same.get(service, ())
+        backends: Sequence[str | Target] = targets
+        for slot, target in enumerate(backends):
+            if slot >= len(theirs) or theirs[slot] != target:
+                yield Element(lookup.family, lookup.backends, (*key, integer(slot)), _value(target))
 
 
-def _take_out(vip: str, had: Sequence[str]) -> list[str]:
-    table = f"{family(vip)} {TABLE}"
-    if not had:
-        return [f"delete element {table} dead {{ {vip} }}"]
-    chain = chain_of(vip)
-    return [f"delete element {table} vips {{ {vip} }}", f"flush chain {table} {chain}", f"delete chain {table} {chain}"]
+def _value(target: str | Target) -> tuple[Field, ...]:
+    return (address(target),) if isinstance(target, str) else (address(target[0]), port(target[1]))
 
 
-def whole_mesh(table: str, publications: Publications) -> str:
+def _key(service: str | Entrance) -> tuple[_Lookup, tuple[Field, ...]]:
+    if isinstance(service, str):
+        return _VIPS["ip6" if ":" in service else "ip"], (address(service),)
+    key = protocol(service[0]), port(service[1])
+    return (_PORTS, key) if len(service) == 2 else (_ADDRESS_PORTS, (address(service[2]), *key))
+
+
+def whole_client(backends: Backends, slots: int = 0, *, ipv6: bool = False) -> str:
+    """Commands that replace the tables of a container's namespace in one transaction. Without `ipv6`, the IPv6 table
+    stays as it is. `slots`: for more backends than there are now."""
+    tables = []
+    for family in ("ip", "ip6")[: 1 + ipv6]:
+        unreachable = "icmpv6" if family == "ip6" else "icmp"
+        hooks = (
+            f"chain output {{ type nat hook output priority -90; policy accept; {family} daddr vmap @vips; }}",
+            "chain refuse { type filter hook output priority 0; policy accept;",
+            f"  {family} daddr @vips_refused meta l4proto tcp reject with tcp reset",
+            f"  {family} daddr @vips_refused reject with {unreachable} type port-unreachable",
+            "}",
+        )
+        tables.append(_table(TABLE, [_VIPS[family]], backends, slots, hooks))
+    return "\n".join(tables)
+
+
+def whole_mesh(table: str, publications: Publications, slots: int = 0) -> str:
     """Commands that replace the host's table of the routing mesh in one transaction.
 
     This table has priority over the table with the containers' own published ports. The two are separate, so each can
     be restored alone.
     """
-    return "\n".join(
-        (
-            f"add table ip {table}",
-            f"delete table ip {table}",
-            f"table ip {table} {{",
-            *_publication_parts(publications),
-            *_placed_parts(publications),
-            "  chain publish {",
-            "    ip daddr . tcp dport vmap @at_tcp",
-            "    ip daddr . udp dport vmap @at_udp",
-            "    tcp dport vmap @by_tcp",
-            "    udp dport vmap @by_udp",
-            "  }",
-            "  chain prerouting { type nat hook prerouting priority -101; policy accept;",
-            "    ip daddr 127.0.0.0/8 return",
-            "    fib daddr type local jump publish",
-            "  }",
-            "  chain output { type nat hook output priority -101; policy accept; fib daddr type local jump publish; }",
-            "  chain input { type filter hook input priority -1; policy accept;",
-            "    tcp dport @refused_tcp ct state new reject with tcp reset",
-            "    udp dport @refused_udp reject with icmp type port-unreachable",
-            "    ip daddr . tcp dport @refused_at_tcp ct state new reject with tcp reset",
-            "    ip daddr . udp dport @refused_at_udp reject with icmp type port-unreachable",
-            "  }",
-            "}",
-        )
+    lookups = (_ADDRESS_PORTS, _PORTS)
+    hooks = (
+        "chain publish {",
+        *(f"  {lookup.key} vmap @{lookup.name}" for lookup in lookups),
+        "}",
+        "chain prerouting { type nat hook prerouting priority -101; policy accept;",
+        "  ip daddr 127.0.0.0/8 return",
+        "  fib daddr type local jump publish",
+        "}",
+        "chain output { type nat hook output priority -101; policy accept; fib daddr type local jump publish; }",
+        *_refusing(lookups),
     )
+    return _table(table, lookups, publications, slots, hooks)
 
 
-def whole_ingress_sandbox(publications: Publications, outward: str) -> str:
+def whole_ingress_sandbox(publications: Publications, outward: str, slots: int = 0) -> str:
     """The table of the ingress sandbox's namespace: from the host's side to the backends, by the ingress network
     `outward`."""
-    return "\n".join(
-        (
-            f"add table ip {INGRESS_SANDBOX}",
-            f"delete table ip {INGRESS_SANDBOX}",
-            f"table ip {INGRESS_SANDBOX} {{",
-            *_publication_parts(publications),
-            "  chain prerouting { type nat hook prerouting priority -100; policy accept;",
-            f'    iifname != "{outward}" tcp dport vmap @by_tcp',
-            f'    iifname != "{outward}" udp dport vmap @by_udp',
-            "  }",
-            "  chain postrouting { type nat hook postrouting priority 100; policy accept;",
-            f'    oifname "{outward}" ct status dnat masquerade',
-            "  }",
-            "  chain input { type filter hook input priority -1; policy accept;",
-            "    tcp dport @refused_tcp ct state new reject with tcp reset",
-            "    udp dport @refused_udp reject with icmp type port-unreachable",
-            "  }",
-            "}",
-        )
+    hooks = (
+        "chain prerouting { type nat hook prerouting priority -100; policy accept;",
+        f'  iifname != "{outward}" {_PORTS.key} vmap @{_PORTS.name}',
+        "}",
+        "chain postrouting { type nat hook postrouting priority 100; policy accept;",
+        f'  oifname "{outward}" ct status dnat masquerade',
+        "}",
+        *_refusing([_PORTS]),
     )
+    return _table(INGRESS_SANDBOX, [_PORTS], publications, slots, hooks)
 
 
-def change_publications(table: str, before: Publications, after: Publications) -> str:
-    """Commands for the differences between two states of the host's or the ingress sandbox's table."""
-    lines: list[str] = []
-    for key, targets in after.items():
-        had = before.get(key)
-        if had is not None and list(had) == list(targets):
-            continue
-        if had and targets:
-            lines += [f"flush chain ip {table} {_to(key)}", _publication_rule(table, key, targets)]
-            continue
-        if had is not None:
-            lines += _unpublish(table, key, had)
-        lines += _publish(table, key, targets)
-    for key, had in before.items():
-        if key not in after:
-            lines += _unpublish(table, key, had)
+def _refusing(lookups: Iterable[_Lookup]) -> Iterator[str]:
+    yield "chain input { type filter hook input priority -1; policy accept;"
+    for lookup in lookups:
+        yield f"  {lookup.key} @{lookup.refused} meta l4proto tcp ct state new reject with tcp reset"
+        yield f"  {lookup.key} @{lookup.refused} meta l4proto udp reject with icmp type port-unreachable"
+    yield "}"
+
+
+def _table(
+    name: str, lookups: Sequence[_Lookup], services: Backends | Publications, slots: int, hooks: Iterable[str]
+) -> str:
+    family, slots = lookups[0].family, max(slots, slots_for(services.values()))
+    lines = [f"add table {family} {name}", f"delete table {family} {name}", f"table {family} {name} {{"]
+    for lookup in lookups:
+        lines += (f"  {line}" for line in _maps_and_chains(lookup, slots))
+    lines += [*(f"  {line}" for line in hooks), "}"]
+    by_set: dict[str, list[str]] = {}
+    for element in _elements(services):
+        if element.family == family:
+            by_set.setdefault(element.set_name, []).append(element.text)
+    # In several commands, so that `nftsplit` can apply a large table in parts. Backends come before their services.
+    for set_name, texts in sorted(by_set.items(), reverse=True):
+        for at in range(0, len(texts), 500):
+            lines.append(f"add element {family} {name} {set_name} {{ {', '.join(texts[at : at + 500])} }}")
     return "\n".join(lines)
 
 
-def _to(key: Entrance) -> str:
-    """The chain of a published port."""
-    return f"to_{key[0]}{key[1]}" if len(key) == 2 else f"to_{key[0]}{key[1]}_{ip_address(key[2]).packed.hex()}"
-
-
-def _element(key: Entrance) -> str:
-    """In the maps and sets below."""
-    return str(key[1]) if len(key) == 2 else f"{key[2]} . {key[1]}"
-
-
-def _served(key: Entrance) -> str:
-    """The map of ports with targets."""
-    return f"by_{key[0]}" if len(key) == 2 else f"at_{key[0]}"
-
-
-def _refused(key: Entrance) -> str:
-    """The set of ports without targets."""
-    return f"refused_{key[0]}" if len(key) == 2 else f"refused_at_{key[0]}"
-
-
-def _publication_rule(table: str, key: Entrance, targets: Sequence[Target]) -> str:
-    return f"add rule ip {table} {_to(key)} meta l4proto {key[0]} {_spread_ports(targets)}"
-
-
-def _publish(table: str, key: Entrance, targets: Sequence[Target]) -> list[str]:
-    if not targets:
-        return [f"add element ip {table} {_refused(key)} {{ {_element(key)} }}"]
-    return [
-        f"add chain ip {table} {_to(key)}",
-        _publication_rule(table, key, targets),
-        f"add element ip {table} {_served(key)} {{ {_element(key)} : jump {_to(key)} }}",
-    ]
-
-
-def _unpublish(table: str, key: Entrance, had: Sequence[Target]) -> list[str]:
-    if not had:
-        return [f"delete element ip {table} {_refused(key)} {{ {_element(key)} }}"]
-    return [
-        f"delete element ip {table} {_served(key)} {{ {_element(key)} }}",
-        f"flush chain ip {table} {_to(key)}",
-        f"delete chain ip {table} {_to(key)}",
-    ]
-
-
-def _publication_parts(publications: Publications) -> Iterable[str]:
-    """The chains of all ports, and the maps and sets of ports that answer on all addresses."""
-    for key, targets in publications.items():
-        if targets:
-            yield f"  chain {_to(key)} {{ meta l4proto {key[0]} {_spread_ports(targets)}; }}"
-    everywhere: Publications = {key: targets for key, targets in publications.items() if len(key) == 2}
-    yield from _selections(everywhere, "by", "refused", "inet_service")
-
-
-def _placed_parts(publications: Publications) -> Iterable[str]:
-    """The maps and sets of ports that answer on a single address."""
-    placed: Publications = {key: targets for key, targets in publications.items() if len(key) == 3}
-    return _selections(placed, "at", "refused_at", "ipv4_addr . inet_service")
-
-
-def _selections(publications: Publications, served: str, refused: str, kind: str) -> Iterable[str]:
-    for protocol in ("tcp", "udp"):
-        mine = {key: targets for key, targets in publications.items() if key[0] == protocol}
-        jumps = ", ".join(f"{_element(key)} : jump {_to(key)}" for key, targets in mine.items() if targets)
-        closed = ", ".join(_element(key) for key, targets in mine.items() if not targets)
-        yield f"  map {served}_{protocol} {{ type {kind} : verdict; {_elements(jumps)} }}"
-        yield f"  set {refused}_{protocol} {{ type {kind}; {_elements(closed)} }}"
+def _maps_and_chains(lookup: _Lookup, slots: int) -> Iterator[str]:
+    yield f"map {lookup.backends} {{ typeof {lookup.key} . numgen random mod 1 : {lookup.target}; }}"
+    yield f"map {lookup.name} {{ typeof {lookup.key} : verdict; }}"
+    yield f"set {lookup.refused} {{ typeof {lookup.key}; }}"
+    for size in (1 << power for power in range(slots.bit_length())):
+        # The last draw is for a packet that entered the chain just before its service lost backends.
+        draws = [*[size] * DRAWS, size // 2, 1] if size > 2 else range(size, 0, -1)
+        yield f"chain {lookup.chain(size)} {{"
+        for limit in draws:
+            yield f"  dnat {lookup.family} to {lookup.key} . numgen random mod {limit} map @{lookup.backends}"
+        yield "}"
 
 
 def tokens(listing: str) -> list[str]:

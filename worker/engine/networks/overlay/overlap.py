@@ -6,73 +6,110 @@ only for containers that have the subnet. All other containers still see the cli
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Mapping
 from ipaddress import IPv4Network
 
 from api.errors import Internal
-from worker.engine.networks.firewall import quote
+from base.incremental import Merged, Seen
+from base.offload import Pool
+from worker.engine.networks.kernel import nftelements
 from worker.engine.networks.kernel.nft import Nft
+from worker.engine.networks.kernel.nftelements import Element
 from worker.engine.networks.model import GATEWAY_NETWORK, SandboxRecord
 
-Containers = dict[str, frozenset[str]]
-"""By subnet: the addresses of its containers on the gateway bridge."""
+Member = tuple[str, str]
+"""A subnet, and the address of one of its containers on the gateway bridge."""
 
 
-def containers_by_subnet(sandboxes: Iterable[SandboxRecord]) -> Containers:
-    """Only containers that other hosts can reach: through the routing mesh, or by a port of their own. Pure."""
-    found: dict[str, set[str]] = {}
-    for sandbox in sandboxes:
-        target = next((made.address for made in sandbox.endpoints if made.network_name == GATEWAY_NETWORK), "")
-        if not target or not (sandbox.published or any(made.ingress for made in sandbox.endpoints)):
-            continue
-        for made in sandbox.endpoints:
-            if made.overlay and made.address:
-                for subnet in (f"{made.address}/{made.prefix_len}", *(subnet for subnet, _ in made.routes)):
-                    found.setdefault(subnet, set()).add(target)
-    merged: dict[str, frozenset[str]] = {}
-    for subnet, targets in found.items():
-        key = str(IPv4Network(subnet, strict=False))
-        merged[key] = merged.get(key, frozenset()) | targets
-    return merged
+def members(sandbox: SandboxRecord) -> list[Member]:
+    """None unless other hosts can reach the container: through the routing mesh, or by a port of its own. Pure."""
+    target = next((made.address for made in sandbox.endpoints if made.network_name == GATEWAY_NETWORK), "")
+    if not target or not (sandbox.published or any(made.ingress for made in sandbox.endpoints)):
+        return []
+    return [
+        (str(IPv4Network(subnet, strict=False)), target)
+        for made in sandbox.endpoints
+        if made.overlay and made.address
+        for subnet in (f"{made.address}/{made.prefix_len}", *(subnet for subnet, _ in made.routes))
+    ]
 
 
-def table_text(table: str, containers: Containers) -> str:
+def table_text(table: str, all_members: Collection[Member]) -> str:
     """Commands that replace the table in one transaction, or remove it without containers. Pure."""
     lines = [f"add table ip {table}", f"delete table ip {table}"]
-    if containers:
-        lines += [f"table ip {table} {{", "  chain postrouting { type nat hook postrouting priority 99; policy accept;"]
-        for subnet, targets in sorted(containers.items()):
-            addresses = ", ".join(map(quote.address, sorted(targets)))
-            lines.append(f"    ip saddr {subnet} ip daddr {{ {addresses} }} ct status dnat masquerade")
+    by_subnet: dict[str, list[str]] = {}
+    for member in sorted(all_members):
+        by_subnet.setdefault(member[0], []).append(_element(member).text)
+    if by_subnet:
+        lines.append(f"table ip {table} {{")
+        for subnet, targets in by_subnet.items():
+            lines.append(f"  set {_set_name(subnet)} {{ type ipv4_addr; elements = {{ {', '.join(targets)} }}; }}")
+        lines.append("  chain postrouting { type nat hook postrouting priority 99; policy accept;")
+        lines += (f"    ip saddr {each} ip daddr @{_set_name(each)} ct status dnat masquerade" for each in by_subnet)
         lines += ["  }", "}"]
     return "\n".join(lines)
+
+
+def _set_name(subnet: str) -> str:
+    return "in_" + subnet.replace(".", "_").replace("/", "_")
+
+
+def _element(member: Member) -> Element:
+    return Element("ip", _set_name(member[0]), (nftelements.address(member[1]),))
 
 
 class OverlapRules:
     """The host's table. Not safe for concurrent use."""
 
-    def __init__(self, table: str, nft: Nft, sandboxes: Callable[[], Collection[SandboxRecord]]) -> None:
+    def __init__(self, table: str, nft: Nft, pool: Pool, sandboxes: Callable[[], Mapping[str, SandboxRecord]]) -> None:
         self._table = table
         self._nft = nft
+        self._pool = pool
         self._sandboxes = sandboxes
-        self._written: Containers | None = None
+        self._seen: Seen[SandboxRecord] = Seen()
+        self._members: Merged[Member, None] = Merged()
+        self._written: dict[str, set[str]] | None = None
+        """By subnet."""
 
     async def write(self) -> None:
         """Raises Internal."""
-        wanted = containers_by_subnet(self._sandboxes())
-        if wanted != self._written:
-            self._written = None
-            await self._nft.run(table_text(self._table, wanted))
-            self._written = wanted
+        for container_id, sandbox in self._seen.changes(self._sandboxes()).items():
+            self._members.put(container_id, dict.fromkeys(members(sandbox)) if sandbox is not None else {})
+        changed, written, self._written = self._members.take_changed(), self._written, None
+        if written is None or not await self._adjust(written, changed):
+            await self._nft.run(table_text(self._table, self._members.values))
+            written = {}
+            for subnet, target in self._members.values:
+                written.setdefault(subnet, set()).add(target)
+        self._written = written
+
+    async def _adjust(self, written: dict[str, set[str]], changed: Collection[Member]) -> bool:
+        """Add and delete elements. False if a subnet comes or goes, or another program has changed the table."""
+        if any(subnet not in written for subnet, _ in changed):
+            return False
+        wanted = self._members.values
+        deleted = [each for each in changed if each not in wanted and each[1] in written[each[0]]]
+        added = [each for each in changed if each in wanted and each[1] not in written[each[0]]]
+        for subnet, target in (*deleted, *added):
+            written[subnet] ^= {target}
+        if not all(written[subnet] for subnet, _ in deleted):
+            return False
+        if encoded := nftelements.transaction(self._table, [*map(_element, deleted)], [*map(_element, added)]):
+            try:
+                await self._pool.run(nftelements.commit_here, encoded)
+            except Internal:
+                return False
+        return True
 
     async def is_intact(self) -> bool:
         """If not, the next `write` repairs the table."""
         if not self._written:
             return True
         try:
-            rules = (await self._nft.run(f"list table ip {self._table}")).count("masquerade")
+            listing = await self._nft.run(f"list table ip {self._table}")
         except Internal:
-            rules = 0
-        if rules != len(self._written):
+            listing = ""
+        targets = set[str]().union(*self._written.values())
+        if listing.count("masquerade") != len(self._written) or not targets <= {*listing.replace(",", " ").split()}:
             self._written = None
         return self._written is not None

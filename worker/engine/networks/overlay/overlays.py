@@ -1,10 +1,10 @@
 """Overlay networks on this host: puts the managers' state into the kernel and keeps it there.
 
-`apply` takes a change: it writes the change to disk, then updates the forwarding tables, then the balancing tables of
-the containers on the changed networks, each in one transaction. `join` and `settle` connect a new container. `leave`
+`apply` takes a change: it writes the change to disk, then updates the forwarding tables, then the load balancer tables
+of the containers on the changed networks (`viptables.py`). `join` and `settle` connect a new container. `leave`
 removes a network that its last container has left. `check` compares everything with the kernel and repairs the kernel.
 
-Invariant: `_peers` and `_clients` contain what was last written to the kernel. A failed write is not part of them, so
+Invariant: `_peers` contains what was last written to the kernel. A failed write is not part of it, so
 the next change or check repeats it.
 
 A node gets its tasks with the same message as the networks' changes. So a change does not wait until another network's
@@ -24,7 +24,7 @@ from typing import Any, ParamSpec, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from api.errors import Forbidden, Internal, NotSupported, ShoalError
+from api.errors import Forbidden, NotSupported, ShoalError
 from api.types.dataplane import Overlay, OverlayChange, OverlayService
 from api.types.network import OPTION_MTU
 from base.locks import KeyedLocks
@@ -33,22 +33,19 @@ from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
 from worker.engine.networks.endpoints import not_attachable
-from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_unanswered
-from worker.engine.networks.kernel.nft import Context, apply_here, remove_here
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.overlay import isolation, loadbalancer, vxlan
+from worker.engine.networks.overlay import isolation, vxlan
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.routing import Reachability
-from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks, silenced
+from worker.engine.networks.overlay.state import Effect, OverlayState
+from worker.engine.networks.overlay.viptables import VipTables
 from worker.engine.networks.store import NetworkStore
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
 P = ParamSpec("P")
 R = TypeVar("R")
-
-Backends = Mapping[str, tuple[str, ...]]
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -107,8 +104,9 @@ class Overlays:
         """By VXLAN number: the kernel has no second link of a number."""
         self._peers: dict[str, dict[str, str]] = {}
         """Content of the forwarding tables, by network. Only networks with a namespace."""
-        self._clients: dict[str, dict[str, tuple[str, ...]]] = {}
-        """Content of the balancing tables, by sandbox."""
+        self._exact: set[str] = set()
+        """The networks whose `_peers` and `_isolation` have all changes so far."""
+        self._vips = VipTables(self.state, self._pool, sandboxes)
         self._isolation: dict[str, str] = {}
         """The isolation rules, by network."""
 
@@ -127,7 +125,7 @@ class Overlays:
         change = OverlayChange(
             index=0, complete=True, update=list(networks.values()), update_services=list(services.values())
         )
-        self.state.apply(change)
+        self._vips.plan(self.state.apply(change))
         for network in networks.values():
             self._catalog.add(record_of(network))
 
@@ -147,6 +145,8 @@ class Overlays:
         """Apply a change. Returns whether the kernel has taken all of it. The next check repeats the failed parts."""
         async with self._lock:
             effect = self.state.apply(change)
+            vips = self._vips.plan(effect)
+            exact, self._exact = self._exact, self._exact - effect.touched
             self._announce(effect)
             if effect:
                 self.changed.set()
@@ -157,8 +157,9 @@ class Overlays:
             for network in effect.networks.values():
                 complete &= await self._tried(self._write_mtu(network), f"MTU of network {network.id}")
             for network_id in sorted(effect.touched):
-                complete &= await self._tried(self._write_peers(network_id), f"peers of network {network_id}")
-            complete &= await self._rebalance_all(effect)
+                writing = self._write_peers(network_id, effect if network_id in exact else None)
+                complete &= await self._tried(writing, f"peers of network {network_id}")
+            complete &= await self._vips.write(vips)
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
@@ -172,7 +173,7 @@ class Overlays:
         async with self._lock:
             effect = self.state.set_reachability(nodes)
             self._announce(effect)
-            return await self._rebalance_all(effect)
+            return await self._vips.write(self._vips.plan(effect))
 
     async def ignore_probes(self) -> None:
         """Make the other nodes take this host for dead, until the next daemon starts."""
@@ -181,12 +182,6 @@ class Overlays:
 
     def _announce(self, effect: Effect) -> None:
         self.on_services({service.key for pair in effect.services for service in pair if service is not None})
-
-    async def _rebalance_all(self, effect: Effect) -> bool:
-        complete = True
-        for sandbox in self._clients_of(effect.touched):
-            complete &= await self._tried(self._rebalance(sandbox, effect), f"balancing of {sandbox.container_id}")
-        return complete
 
     async def _write_mtu(self, network: Overlay) -> bool:
         """Returns whether a link had another MTU."""
@@ -228,17 +223,27 @@ class Overlays:
             return False
         return True
 
-    async def _write_peers(self, network_id: str) -> None:
+    async def _write_peers(self, network_id: str, effect: Effect | None) -> None:
+        """`effect`: the only change since the last write. If it removes no address, other services are not read."""
         known = self._peers.get(network_id)
         if known is None:
             return  # no container of this host is on this network
-        wanted = self.state.peers(network_id)
+        old, new = effect.on(network_id) if effect is not None else ([], [])
+        wanted = self.state.peers(network_id, new)
+        whole = effect is None or network_id in effect.networks
+        surplus: frozenset[str] = frozenset()
+        if whole or not self.state.peers(network_id, old).keys() <= wanted.keys():
+            wanted = self.state.peers(network_id)
+            surplus = frozenset(known.keys() - wanted.keys())
         missing = {address: node for address, node in wanted.items() if known.get(address) != node}
-        surplus = frozenset(address for address in known if address not in wanted)
         if missing or surplus:
             await self._run(vxlan.change, self.path(network_id), missing, surplus)
-            self._peers[network_id] = wanted
-        await self._write_isolation(network_id)
+            known.update(missing)
+            for address in surplus:
+                del known[address]
+        if whole or any(service.isolated for service in (*old, *new)):
+            await self._write_isolation(network_id)
+        self._exact.add(network_id)
 
     async def _write_isolation(self, network_id: str, *, force: bool = False) -> None:
         network = self.state.networks.get(network_id)
@@ -248,38 +253,6 @@ class Overlays:
         if wanted != self._isolation.get(network_id, "") or (force and wanted):
             await self._run(isolation.write, self.path(network_id), wanted)
             self._isolation[network_id] = wanted
-
-    def _clients_of(self, network_ids: Collection[str]) -> list[SandboxRecord]:
-        return [
-            sandbox
-            for sandbox in self._sandboxes()
-            if sandbox.id in self._clients and any(made.network_id in network_ids for made in sandbox.endpoints)
-        ]
-
-    async def _rebalance(self, sandbox: SandboxRecord, effect: Effect) -> None:
-        known = self._clients[sandbox.id]
-        networks = _balanced(sandbox, self.state)
-        before, after = changed_backends(effect, networks)
-        held = {vip: known[vip] for vip in {*before, *after} if vip in known}
-        commands = loadbalancer.change_client(held, after)
-        ended = ended_tasks(effect, networks)
-        if not commands and not ended:
-            return
-        left = {address for vip, had in before.items() for address in had if address not in after.get(vip, ())}
-        dead = silenced((new for _, new in effect.services), left) if left else set()
-        try:
-            await self._run(_apply_in, Path(sandbox.netns), commands, left - ended, ended, dead)
-        except Internal as error:
-            log.warning("the load balancer's rules have changed unexpectedly; rewriting them error=%s", error)
-            await self._write_client(sandbox)
-            return
-        except OSError:
-            if self._is_here(sandbox):
-                raise
-            return  # the container has just ended
-        for vip in before:
-            known.pop(vip, None)
-        known.update(after)
 
     # --- containers -------------------------------------------------------------------------------------------
 
@@ -348,33 +321,21 @@ class Overlays:
                 # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
                 # managers' next change.
                 self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
+                self._exact.discard(network_id)
         async with self._lock:
             await self._write_isolation(network_id, force=made)
 
     async def settle(self, sandbox: SandboxRecord) -> None:
         """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
-        if not sandbox.owned or not (_balanced(sandbox, self.state) or sandbox.id in self._clients):
-            return
-        async with self._lock:
-            if any(made.overlay for made in sandbox.endpoints):
-                await self._write_client(sandbox)
-            else:
-                await self._run(netns.call, Path(sandbox.netns), lambda: remove_here(loadbalancer.TABLE))
-                self._clients.pop(sandbox.id, None)
-
-    async def _write_client(self, sandbox: SandboxRecord) -> None:
-        wanted = self.state.backends(_balanced(sandbox, self.state))
-        had6 = any(":" in vip for vip in self._clients.get(sandbox.id, ()))
-        commands = loadbalancer.whole_client(wanted, ipv6=had6 or _has_ipv6(sandbox))
-        await self._run(_apply_in, Path(sandbox.netns), commands)
-        self._clients[sandbox.id] = wanted
+        if sandbox.owned and (self._vips.networks_of(sandbox) or sandbox.id in self._vips):
+            async with self._lock:
+                await self._vips.replace(sandbox)
 
     async def leave(self, sandbox: SandboxRecord) -> None:
         """Clean up after a container has left the networks of `sandbox`, which may be only some of its networks. A
         network that the managers have removed is deleted with its last container."""
         async with self._lock:
-            if not self._is_here(sandbox):
-                self._clients.pop(sandbox.id, None)
+            self._vips.forget_ended(sandbox)
         for made in sandbox.endpoints:
             if made.overlay:
                 await self._tried(self._drop_if_unused(made.network_id), f"removal of network {made.network_id}")
@@ -400,19 +361,22 @@ class Overlays:
 
     # --- the reconciler ---------------------------------------------------------------------------------------
 
-    async def check(self) -> Report:
-        """Compare the kernel with the state, network by network and container by container, and repair the kernel."""
+    async def check(self, *, full: bool = True) -> Report:
+        """Compare the kernel with the state, network by network and container by container, and repair the kernel.
+        Unless `full`, a container's table is read only if another program has used nftables in its namespace."""
         repairs: list[str] = []
         failures: list[str] = []
         async with self._lock:
             await self._checked(self._check_encryption(), "encryption", repairs, failures)
         for network in list(self.state.networks.values()):
             await self._checked(self._check_network(network), f"network {network.name}", repairs, failures)
-        for sandbox in list(self._sandboxes()):
+        async with self._lock:
+            await self._vips.write(self._vips.plan_all())
+            suspects = self._vips.sandboxes() if full else await self._vips.changed_by_others()
+        for sandbox in suspects:
             async with self._lock:
-                if sandbox.owned and sandbox.id in self._clients:
-                    what = f"balancing of {sandbox.container_name}"
-                    await self._checked(self._check_client(sandbox), what, repairs, failures)
+                what = f"balancing of {sandbox.container_name}"
+                await self._checked(self._vips.check(sandbox), what, repairs, failures)
         await self._sweep(repairs)
         self.repaired += len(repairs)
         for line in repairs:
@@ -452,7 +416,7 @@ class Overlays:
             if not await self._run(netns.is_namespace, path):
                 stood = self._peers.pop(network.id, None) is not None
                 await self._set_up(network.id)
-                return "made anew" if stood else ""  # a container is about to join
+                return "namespace was missing" if stood else ""  # a container is about to join
             async with self._lock:
                 wanted = self.state.peers(network.id)
                 found = await self._run(vxlan.differences, path, wanted)
@@ -463,23 +427,6 @@ class Overlays:
                     return "wrong MTU" if wrong_mtu else ""
                 await self._run(vxlan.change, path, found.missing, found.surplus)
         return f"{len(found.missing)} entries missing or wrong, {len(found.surplus)} too many"
-
-    def _is_here(self, sandbox: SandboxRecord) -> bool:
-        """Whether the container still has this sandbox. If not, the sandbox's namespace is just being removed."""
-        return any(other.id == sandbox.id for other in self._sandboxes())
-
-    async def _check_client(self, sandbox: SandboxRecord) -> str:
-        wanted = self.state.backends(_balanced(sandbox, self.state))
-        try:
-            if await self._run(_client_is, Path(sandbox.netns), wanted, ipv6=_has_ipv6(sandbox)):
-                self._clients[sandbox.id] = wanted
-                return ""
-            await self._write_client(sandbox)
-        except OSError:
-            if self._is_here(sandbox):
-                raise
-            return ""  # the container has just ended
-        return "the table was not as it should be"
 
     async def _sweep(self, repairs: list[str]) -> None:
         """Remove the namespaces of networks without containers."""
@@ -496,9 +443,9 @@ class Overlays:
                 if made.overlay and made.network_id in self.state.networks:
                     async with self._standing.of(made.network_id):
                         await self._tried(self._set_up(made.network_id), f"network {made.network_id}")
-            if sandbox.owned and _balanced(sandbox, self.state):
+            if sandbox.owned and self._vips.networks_of(sandbox):
                 async with self._lock:
-                    await self._tried(self._write_client(sandbox), f"balancing of {sandbox.container_id}")
+                    await self._tried(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")
         await self._sweep([])
 
     # --- small things -----------------------------------------------------------------------------------------
@@ -508,22 +455,6 @@ class Overlays:
 
     async def _run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         return await self._pool.run(function, *args, **kwargs)
-
-
-def _balanced(sandbox: SandboxRecord, state: OverlayState) -> list[str]:
-    """The networks on which a container can reach services by name. The ingress network serves only the routing
-    mesh."""
-    if sandbox.container_id == model.INGRESS_SANDBOX:
-        return []
-    return [
-        made.network_id
-        for made in sandbox.endpoints
-        if made.overlay and made.network_id in state.networks and not state.networks[made.network_id].ingress
-    ]
-
-
-def _has_ipv6(sandbox: SandboxRecord) -> bool:
-    return any(made.overlay and made.address6 for made in sandbox.endpoints)
 
 
 def record_of(overlay: Overlay) -> NetworkRecord:
@@ -543,40 +474,3 @@ def record_of(overlay: Overlay) -> NetworkRecord:
         ipv6=six is not None,
         pool6=model.PoolRecord(subnet=six.subnet, gateway=six.gateway, ip_range=six.range) if six is not None else None,
     )
-
-
-def _apply_in(
-    namespace: Path, commands: str, left: Collection[str] = (), ended: Collection[str] = (), dead: Collection[str] = ()
-) -> None:
-    """Run nft commands in a namespace. Then delete the UDP flows to the backends in `left`, all flows to the addresses
-    in `ended`, and the unanswered flows to those in `dead`."""
-
-    def work() -> None:
-        if commands:
-            apply_here(commands)
-        if left:
-            forget_backends(left)
-        forget_ended(ended)
-        forget_unanswered(dead)
-
-    netns.call(namespace, work)
-
-
-def _client_is(namespace: Path, wanted: Backends, *, ipv6: bool) -> bool:
-    """Whether the namespace has the wanted tables. The wanted tables are listed in a temporary namespace for the
-    comparison."""
-
-    def read() -> str:
-        context = Context()
-        try:
-            return "".join(context.run(f"list table {word} {loadbalancer.TABLE}") for word in ("ip", "ip6")[: 1 + ipv6])
-        except Internal:
-            return ""  # the table does not exist
-        finally:
-            context.free()
-
-    def write_and_read() -> str:
-        apply_here(loadbalancer.whole_client(wanted, ipv6=ipv6))
-        return read()
-
-    return loadbalancer.tokens(netns.call(namespace, read)) == loadbalancer.tokens(netns.in_new(write_and_read))

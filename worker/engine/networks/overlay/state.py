@@ -32,6 +32,11 @@ class Effect(msgspec.Struct):
             ids |= {entry.network_id for entry in (before, after) if entry is not None}
         return ids - set(self.removed)
 
+    def on(self, network_id: str) -> tuple[list[OverlayService], list[OverlayService]]:
+        """The changed services of a network: as they were, and as they are."""
+        old = [each for each, _ in self.services if each is not None and each.network_id == network_id]
+        return old, [each for _, each in self.services if each is not None and each.network_id == network_id]
+
     def __bool__(self) -> bool:
         return bool(self.networks or self.removed or self.services or self.assigned)
 
@@ -61,6 +66,8 @@ class OverlayState:
         self.index = 0
         self.networks: dict[str, Overlay] = {}
         self.services: dict[str, OverlayService] = {}
+        self.standalone: dict[str, OverlayService] = {}
+        """The entries of `services` that are users' own containers."""
         self._assigned: dict[str, OverlayService] = {}
         self._nodes: Mapping[str, Reachability] = {}
         self._by_network: dict[str, dict[str, OverlayService]] = {}
@@ -113,36 +120,43 @@ class OverlayState:
         effect.services.append((before, after))
         if before is not None:
             del self.services[key]
+            self.standalone.pop(key, None)
             here = self._by_network[before.network_id]
             del here[key]
             if not here:
                 del self._by_network[before.network_id]
         if after is not None:
             self.services[key] = after
+            if after.standalone:
+                self.standalone[key] = after
             self._by_network.setdefault(after.network_id, {})[key] = after
 
     def on(self, network_id: str) -> Iterable[OverlayService]:
         """The services of a network."""
         return self._by_network.get(network_id, {}).values()
 
+    def by_key(self, network_id: str) -> Mapping[str, OverlayService]:
+        return self._by_network.get(network_id, {})
+
     def assigned_on(self, network_id: str) -> Iterable[OverlayService]:
         """The services of a network as the managers have sent them."""
         return (self._assigned[key] for key in self._by_network.get(network_id, {}))
 
-    def peers(self, network_id: str) -> dict[str, str]:
-        """The nodes of all addresses on the network that belong to other hosts. Nodes that this host can't reach, for
-        they have IPv6 and this host IPv4 between nodes, or the reverse, are left out."""
+    def peers(self, network_id: str, services: Iterable[OverlayService] | None = None) -> dict[str, str]:
+        """The nodes of all addresses on the network that belong to other hosts, or only of the addresses of `services`.
+        Nodes that use the other IP version between nodes can't be reached, and are left out."""
         network = self.networks.get(network_id)
         if network is None:
             return {}
         peers = {
             address: task.node
-            for service in self.on(network_id)
+            for service in (self.on(network_id) if services is None else services)
             for task in service.tasks
             if task.node and task.node != network.local
             for address in addresses_of(task)
         }
-        peers |= {endpoint.address: endpoint.node for endpoint in network.ingress_endpoints}
+        if services is None:
+            peers |= {endpoint.address: endpoint.node for endpoint in network.ingress_endpoints}
         ipv6 = ":" in network.local
         return {address: node for address, node in peers.items() if (":" in node) == ipv6}
 
@@ -158,9 +172,9 @@ class OverlayState:
     def assigned(self, network_id: str, name: str, address: str) -> OverlayTask | None:
         """The task of this host to which the managers have assigned this address."""
         network = self.networks.get(network_id)
-        for service in self.on(network_id):
+        for service in reversed(self._by_network.get(network_id, {}).values()):  # the last changed comes first
             for task in service.tasks:
-                if network is not None and (task.name, task.address, task.node) == (name, address, network.local):
+                if task.address == address and network is not None and (task.name, task.node) == (name, network.local):
                     return task
         return None
 

@@ -16,7 +16,7 @@ import signal
 import socket
 import struct
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
@@ -217,7 +217,7 @@ class ProxyClient:
             if gone := link.ports.intersection(ports):
                 await self._talk(link, partial(link.drop, gone, ()))
 
-    async def keep_only(self, wanted: Collection[int], held: Collection[int]) -> None:
+    async def keep_only(self, wanted: Collection[int], held: Iterable[int]) -> None:
         """Stop relaying all other ports. A proxy without ports ends with its last connection.
 
         Args:
@@ -225,10 +225,11 @@ class ProxyClient:
 
         Raises Internal.
         """
-        lingering = set(held) - set(wanted)
+        lingering: set[int] = set()
         for link in list(self._links.values()):
             here = set(wanted) if link is self._current else set()
             if link.ports - here:
+                lingering = lingering or set(held) - set(wanted)
                 await self._talk(link, partial(link.drop, link.ports - here, lingering))
             if not here and not link.retired:
                 await self._talk(link, link.retire)

@@ -1,0 +1,61 @@
+"""Values that are derived from many objects, and updated object by object. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from typing import Generic, TypeVar
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+
+class Merged(Generic[K, V]):
+    """The union of one mapping per owner. While several owners have a key, the last one to add it decides."""
+
+    def __init__(self) -> None:
+        self.values: dict[K, V] = {}
+        self._parts: dict[str, Mapping[K, V]] = {}
+        self._owners: dict[K, list[str]] = {}
+        self._changed: set[K] = set()
+
+    def put(self, owner: str, part: Mapping[K, V]) -> None:
+        """Replace an owner's mapping."""
+        before = self._parts.pop(owner, {})
+        if part:
+            self._parts[owner] = part
+        for key in before.keys() - part.keys():
+            self._owners[key].remove(owner)
+            self._update(key)
+        for key, value in part.items():
+            if key not in before:
+                self._owners.setdefault(key, []).append(owner)
+            if key not in before or before[key] != value:
+                self._update(key)
+
+    def _update(self, key: K) -> None:
+        self._changed.add(key)
+        if owners := self._owners[key]:
+            self.values[key] = self._parts[owners[-1]][key]
+        else:
+            del self._owners[key], self.values[key]
+
+    def take_changed(self) -> set[K]:
+        """The keys that were added, changed or removed since the last call."""
+        changed, self._changed = self._changed, set()
+        return changed
+
+
+class Seen(Generic[V]):
+    """Finds the changes in a mapping of immutable objects, by identity."""
+
+    def __init__(self) -> None:
+        self.objects: dict[str, V] = {}
+
+    def changes(self, now: Mapping[str, V]) -> dict[str, V | None]:
+        """The new and changed objects since the last call; None for a removed one."""
+        before = self.objects
+        if now == before:
+            return {}
+        self.objects = dict(now)
+        changed: dict[str, V | None] = dict.fromkeys(before.keys() - now.keys())
+        return changed | {key: each for key, each in now.items() if before.get(key) is not each}
