@@ -40,6 +40,11 @@ class Allocator:
         """By service: the reason for its incomplete endpoint."""
         self._of_nodes: dict[str, SwarmNetwork] = {}
         """The networks that each node makes for itself."""
+        self._held = nets.HeldAddresses()
+        self._unchecked: dict[str, None] = {}
+        """The services whose endpoint has not been seen complete since their last change, oldest first."""
+        self._checked_with: tuple[str, bool, set[str]] | None = None
+        """The facts of the swarm on which that depends."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -75,9 +80,8 @@ class Allocator:
         networks = self._networks(batch)
         self._of_nodes = nets.of_nodes(networks)
         view = batch.view
-        addresses = Addresses(
-            networks, view.all(Service), view.all(Task), view.all(Node), self._last, view.all(Attachment)
-        )
+        self._unchecked |= dict.fromkeys(self._held.update(view.by_id(Service), view.by_id(Task)))
+        addresses = Addresses(networks, (), (), view.all(Node), self._last, view.all(Attachment), self._held)
         ingress = next((network for network in networks if network.spec.ingress), None)
         if ingress is None or ingress.allocated:
             self._ingress_endpoints(batch, ingress, addresses)
@@ -144,13 +148,20 @@ class Allocator:
     # --- services and tasks -------------------------------------------------------------------------------------
 
     def _services(self, batch: Batch, ingress_id: str, addresses: Addresses) -> dict[str, Service]:
-        """The services with a complete endpoint, also those completed in this transaction."""
-        known = {service.id: service for service in batch.view.all(Service)}
+        """The services with a complete endpoint, also those completed in this transaction. Only those that have changed
+        or have NEW tasks are read."""
+        known = dict(batch.view.by_id(Service))
         done: dict[str, Service] = {}
         without_mesh = batch.view.without_mesh
-        for service in known.values():
+        if self._checked_with != (facts := (ingress_id, without_mesh, set(self._of_nodes))):
+            self._checked_with, self._unchecked = facts, dict.fromkeys(known)
+        waiting = dict.fromkeys(task.service_id for task in batch.view.tasks_in_state(TaskState.NEW))
+        for service_id in self._unchecked | waiting:
             if batch.full:
                 break
+            if (service := known.get(service_id)) is None:
+                self._unchecked.pop(service_id, None)
+                continue
             if without_mesh and on_ingress(service.spec):
                 self._lacking[service.id] = "no ingress network for its published ports"
                 continue  # a failed update may bring published ports back: its tasks wait for an ingress network
@@ -161,6 +172,8 @@ class Allocator:
                     continue
                 known[service.id] = service = allocated
                 batch.put(service)
+            else:
+                self._unchecked.pop(service_id, None)
             if addresses.ready(wanted):
                 done[service.id] = service
         return done
@@ -169,7 +182,8 @@ class Allocator:
         self, service: Service, known: dict[str, Service], wanted: Collection[str], addresses: Addresses
     ) -> Service | None:
         """The service with its endpoint; None if any part of the endpoint cannot be allocated."""
-        endpoint = ports.allocate(service, ports.ports_of(known.values(), but=service.id))
+        others = known.values() if ports.needs_numbers(service) else ()
+        endpoint = ports.allocate(service, ports.ports_of(others, but=service.id))
         if isinstance(endpoint, ports.Exhausted):
             log.error("no published port left service=%s protocol=%s", service.id, endpoint.protocol)
             low, high = ports.DYNAMIC_MIN, ports.DYNAMIC_MAX

@@ -1,6 +1,6 @@
 """Network ids, pools and addresses of the swarm. Pure.
 
-Nothing is remembered here: used addresses are read from their holders. A network holds its pools, a service its VIPs, a
+No list of used addresses is stored: they are read from their holders. A network holds its pools, a service its VIPs, a
 task its addresses while it may run, a node its ingress endpoint's. So an address is free again together with its
 holder's end, and none can leak.
 """
@@ -29,6 +29,7 @@ from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPo
 from api.wire.httplabels import on_ingress
 from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
 from api.wire.pools import address_pools
+from base.incremental import Merged, Seen
 from manager.spec import networks6
 from manager.spec.driveroptions import VNI_MAX, chosen_vni
 
@@ -105,6 +106,33 @@ def holds_addresses(task: Task) -> bool:
     return bool(task.networks) and not task.status.state.terminal
 
 
+class HeldAddresses:
+    """The addresses of services and tasks, as (network id, address). An update reads only the changed objects."""
+
+    def __init__(self) -> None:
+        self._held: Merged[tuple[str, str], None] = Merged()
+        self._services: Seen[Service] = Seen()
+        self._tasks: Seen[Task] = Seen()
+
+    def __contains__(self, item: object) -> bool:
+        return item in self._held.values
+
+    def update(self, services: Mapping[str, Service], tasks: Mapping[str, Task]) -> list[str]:
+        """Returns the ids of the new, changed and removed services."""
+        changed = self._services.changes(services)
+        for service_id, service in changed.items():
+            vips = service.endpoint.virtual_ips if service is not None and service.endpoint is not None else ()
+            self._put(f"service {service_id}", ((vip.network_id, vip.addr) for vip in vips))
+        for task_id, task in self._tasks.changes(tasks).items():
+            attachments = task.networks if task is not None and holds_addresses(task) else ()
+            self._put(f"task {task_id}", ((each.network_id, one) for each in attachments for one in each.addresses))
+        self._held.take_changed()
+        return list(changed)
+
+    def _put(self, holder: str, addresses: Iterable[tuple[str, str]]) -> None:
+        self._held.put(holder, {(network_id, address.partition("/")[0]): None for network_id, address in addresses})
+
+
 class Addresses:
     """Used addresses of each network, at a single state of the store. Grows with every address taken here."""
 
@@ -116,9 +144,11 @@ class Addresses:
         nodes: Iterable[Node],
         last: dict[str, int] | None = None,
         attachments: Iterable[Attachment] = (),
+        held: Container[tuple[str, str]] = (),
     ) -> None:
         """`last`: for each network the last taken address, as a number. The next search begins behind it, so an address
-        rests while others are free. The map is the caller's, and is changed here."""
+        rests while others are free. The map is the caller's, and is changed here. `held`: more used addresses."""
+        self._held = held
         self._networks = {network.id: network for network in networks if network.allocated}
         self._last = last if last is not None else {}
         self._used: dict[str, set[str]] = {network_id: set() for network_id in self._networks}
@@ -160,7 +190,7 @@ class Addresses:
         own = next((pool for pool in map(IPv4Network, _subnets(network)) if requested in pool), None)
         if own is None or requested in (own.network_address, own.broadcast_address):
             raise InvalidArgument(f"address {address} is in no subnet of network {network.spec.name}")
-        if address in self._used[network_id]:
+        if address in self._used[network_id] or (network_id, address) in self._held:
             raise Conflict("Address already in use")
         self._used[network_id].add(address)
         return f"{address}/{own.prefixlen}"
@@ -171,7 +201,7 @@ class Addresses:
         used = self._used[network_id]
         for number, prefix in _numbers(network.pools, self._last.get(network_id, 0)):
             address = str(IPv4Address(number))
-            if address not in used:
+            if address not in used and (network_id, address) not in self._held:
                 used.add(address)
                 self._last[network_id] = number
                 return f"{address}/{prefix}"

@@ -36,6 +36,12 @@ def ports_of(services: Iterable[Service], *, but: str = "") -> set[Port]:
     return taken
 
 
+def needs_numbers(service: Service) -> bool:
+    """Whether `allocate` has to know the ports of other services."""
+    spec = service.spec.endpoint_spec
+    return spec is not None and any(not port.published_port and not port.on_host for port in spec.ports)
+
+
 def is_allocated(service: Service) -> bool:
     """Whether the endpoint fulfils the spec."""
     wanted = service.spec.endpoint_spec or EndpointSpec()

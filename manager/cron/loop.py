@@ -40,8 +40,10 @@ class CronLoop:
 def step(batch: Batch) -> int | None:
     """Begin all runs that are due. Returns the time of the next run, ns; None: there is none."""
     wake_at: int | None = None
-    services = batch.view.all(Service)
-    program = cron.cronjob_service(services)
+    services = [
+        service for service in batch.view.all(Service) if service.spec.labels and cron.is_labelled(service.spec.labels)
+    ]
+    program = cron.cronjob_service(batch.view.all(Service)) if services else None
     for stored in services:
         table = cron.of_labels(stored.spec.labels)
         if table is None:

@@ -1,21 +1,21 @@
 """A node's assignments: the difference between the last sent state and the store. Pure.
 
-Invariant: after applying every message in order, the node's set is exactly `wanted(view)` at the message's index. A
+Invariant: after applying every message in order, the node's set is exactly its wanted tasks at the message's index. A
 node's own status reports are not sent back to it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 import msgspec
 
 from api.types.objects import Meta, Task, TaskState, TaskStatus
 
 
-def wanted(tasks: Iterable[Task]) -> dict[str, Task]:
-    """The tasks for a node: all its undeleted tasks, also tasks to be stopped."""
-    return {task.id: task for task in tasks if task.status.state >= TaskState.ASSIGNED}
+def is_wanted(task: Task) -> bool:
+    """A node gets all its undeleted tasks, also tasks to be stopped."""
+    return task.status.state >= TaskState.ASSIGNED
 
 
 def same_order(old: Task, new: Task) -> bool:
@@ -29,6 +29,6 @@ def _order(task: Task) -> Task:
 
 def difference(sent: Mapping[str, Task], now: Mapping[str, Task]) -> tuple[list[Task], list[str]]:
     """(tasks to update, ids to remove), from the sent state to the requested state."""
-    update = [task for task_id, task in now.items() if task_id not in sent or not same_order(sent[task_id], task)]
-    remove = [task_id for task_id in sent if task_id not in now]
-    return update, remove
+    changed = [task for task_id, task in now.items() if sent.get(task_id) is not task]
+    update = [task for task in changed if task.id not in sent or not same_order(sent[task.id], task)]
+    return update, sorted(sent.keys() - now.keys())

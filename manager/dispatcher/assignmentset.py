@@ -13,9 +13,10 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.secret import Dependency
 from base.clock import NS
-from manager.dispatcher.assignments import difference, wanted
+from base.incremental import Merged, Seen
+from manager.dispatcher.assignments import difference, is_wanted
 from manager.dispatcher.draining import POLL_S, Draining, is_stopping
-from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference
+from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference, networks_of
 from manager.dispatcher.secrets import difference as payload_difference
 from manager.dispatcher.secrets import needed
 from manager.labels.stopdelay import stop_delay_ns
@@ -36,6 +37,11 @@ class AssignmentSet:
         self._network_state = network_state
         self._draining = draining
         self._tasks: dict[str, Task] = {}
+        self._stored: Seen[Task] = Seen()
+        """The node's tasks in the store. The next three follow from them."""
+        self._wanted: dict[str, Task] = {}
+        self._task_networks: Merged[str, None] = Merged()
+        self._with_dependencies: dict[str, None] = {}
         self._networks = NodeNetworks()
         self._needs: NodeInputs | None = None
         """The sources of `_networks`."""
@@ -50,7 +56,7 @@ class AssignmentSet:
     def complete(self, view: View, now_s: float) -> AssignmentsMessage:
         """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
         an order to stop from an earlier stream ignores this."""
-        tasks = wanted(view.tasks_on_node(self._node_id))
+        tasks = self._read_tasks(view)
         self._tasks = {task_id: _still_running(task) for task_id, task in tasks.items()}
         self._tasks = self._unheld(tasks, view, now_s)
         self._derive_networks(view)
@@ -67,7 +73,7 @@ class AssignmentSet:
 
     def next(self, view: View, now_s: float) -> list[AssignmentsMessage]:
         """The messages that bring the node up to the view; none for an up-to-date node."""
-        now = self._unheld(wanted(view.tasks_on_node(self._node_id)), view, now_s)
+        now = self._unheld(self._read_tasks(view), view, now_s)
         update, remove = difference(self._tasks, now)
         self._tasks = now
         before = self._networks
@@ -97,16 +103,32 @@ class AssignmentSet:
             remove, changed, gone, gone_services, dependencies, gone_dependencies = [], [], [], [], [], []
         return messages
 
+    def _read_tasks(self, view: View) -> dict[str, Task]:
+        """The wanted tasks. Only changed tasks are looked at."""
+        for task_id, task in self._stored.changes(
+            {each.id: each for each in view.tasks_on_node(self._node_id)}
+        ).items():
+            if task is None or not is_wanted(task):
+                self._wanted.pop(task_id, None)
+                self._with_dependencies.pop(task_id, None)
+            else:
+                self._wanted[task_id] = task
+                if task.spec.container_spec.secrets or task.spec.container_spec.configs:
+                    self._with_dependencies[task_id] = None
+            self._task_networks.put(task_id, dict.fromkeys(networks_of(task)) if task is not None else {})
+        self._task_networks.take_changed()
+        return dict(self._wanted)
+
     def _new_dependencies(self, view: View) -> tuple[list[Dependency], list[str]]:
         """The secrets and configs needed by the node's tasks and missing on the node, and the ids of secrets and
         configs no longer needed. They count as sent from here on."""
-        now = needed(self._tasks.values(), view)
+        now = needed((self._tasks[task_id] for task_id in self._with_dependencies), view)
         changes = payload_difference(self._dependencies, now)
         self._dependencies = frozenset(now)
         return changes
 
     def _derive_networks(self, view: View) -> None:
-        needs = self._network_state.needs(view, self._node_id)
+        needs = self._network_state.needs(view, self._node_id, self._task_networks.values)
         if needs != self._needs:
             self._networks, self._needs = self._network_state.wanted(view, needs), needs
 
@@ -116,7 +138,7 @@ class AssignmentSet:
         delayed: dict[str, float] = {}
         for task_id, task in now.items():
             before = self._tasks.get(task_id)
-            if before is None:
+            if before is None or before is task:
                 continue
             if is_stopping(before, task):
                 delayed[task_id] = self._delayed.get(task_id) or now_s + self._remaining_delay_s(task, view)

@@ -79,6 +79,8 @@ class NetworkState:
         self._by_network: dict[str, dict[str, OverlayService]] = {}
         self._named: dict[str, set[str]] = {}
         """The labels of nodes that an entry's ports name, by the entry's key. Most entries have none."""
+        self._routed: dict[str, OverlayService] = {}
+        """The entries with an HTTP route, without it: for nodes that run no proxy."""
         self._known: dict[str, list[str]] = {}
         """Service id to the keys of its entries."""
         self._path_mtu = BETWEEN_HOSTS
@@ -148,12 +150,16 @@ class NetworkState:
             if key not in entries:
                 self._by_network[self._services.pop(key).network_id].pop(key)
                 self._named.pop(key, None)
+                self._routed.pop(key, None)
                 self.version += 1
         for key, entry in entries.items():
             if self._services.get(key) != entry:
                 self._services[key] = entry
                 self._by_network.setdefault(entry.network_id, {})[key] = entry
                 self._named.pop(key, None)
+                self._routed.pop(key, None)
+                if entry.http is not None:
+                    self._routed[key] = msgspec.structs.replace(entry, http=None)
                 if named := {name for port in entry.placed for name in publishing.node_labels(port.at)}:
                     self._named[key] = named
                 self.version += 1
@@ -162,12 +168,12 @@ class NetworkState:
         else:
             self._known.pop(service_id, None)
 
-    def needs(self, view: View, node_id: str) -> NodeInputs:
-        """The sources of the result of `wanted`: equal needs mean an equal result."""
-        tasks = view.tasks_on_node(node_id)
-        networks = {
-            network_attachment.network_id for task in tasks if on_node(task) for network_attachment in task.networks
-        }
+    def needs(self, view: View, node_id: str, task_networks: Iterable[str] | None = None) -> NodeInputs:
+        """The sources of the result of `wanted`: equal needs mean an equal result. `task_networks`: `networks_of` the
+        node's tasks, if the caller knows them."""
+        if task_networks is None:
+            task_networks = (each for task in view.tasks_on_node(node_id) for each in networks_of(task))
+        networks = set(task_networks)
         return NodeInputs(
             version=self.version,
             node=view.get(Node, node_id),
@@ -183,7 +189,7 @@ class NetworkState:
         for network in view.all(SwarmNetwork):
             services = self._by_network.get(network.id, {})
             published = network.spec.ingress and any(map(_is_published, services.values()))
-            routed = network.spec.ingress and any(service.http is not None for service in services.values())
+            routed = network.spec.ingress and any(key in services for key in self._routed)
             listeners = listeners_of(view, node) if routed else None
             if network.id not in needs.networks and not published and listeners is None:
                 continue
@@ -193,7 +199,7 @@ class NetworkState:
             if listeners is not None:
                 overlay_state = msgspec.structs.replace(overlay_state, http_listeners=listeners)
             elif routed:
-                services = {key: msgspec.structs.replace(each, http=None) for key, each in services.items()}
+                services = services | {key: each for key, each in self._routed.items() if key in services}
             if network.spec.ingress and self._named:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
@@ -214,6 +220,11 @@ class NetworkState:
 def on_node(task: Task) -> bool:
     """Whether a task's container may exist on its node: from assignment until its end."""
     return task.status.state >= TaskState.ASSIGNED and not task.status.state.terminal
+
+
+def networks_of(task: Task) -> list[str]:
+    """The networks that a task needs on its node."""
+    return [attachment.network_id for attachment in task.networks] if on_node(task) else []
 
 
 def _reported_mtu(node: Node | None) -> int | None:
@@ -434,6 +445,8 @@ def network_difference(
     sent: NodeNetworks, now: NodeNetworks
 ) -> tuple[list[Overlay], list[str], list[OverlayService], list[str]]:
     """(networks to update, ids to remove, services to update, keys to remove)."""
+    if sent is now:
+        return [], [], [], []
     update = [network for key, network in now.networks.items() if sent.networks.get(key) != network]
     remove = [key for key in sent.networks if key not in now.networks]
     update_services = [
@@ -441,7 +454,6 @@ def network_difference(
         for key, service in now.services.items()
         if sent.services.get(key) is not service and sent.services.get(key) != service
     ]
-    remove_services = [
-        key for key, service in sent.services.items() if key not in now.services and service.network_id not in remove
-    ]
+    gone = sorted(sent.services.keys() - now.services.keys())
+    remove_services = [key for key in gone if sent.services[key].network_id not in remove]
     return update, remove, update_services, remove_services

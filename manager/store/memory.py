@@ -71,7 +71,11 @@ class Rows:
 
     def all(self) -> list[Any]:
         """In the order of creation."""
-        return list(self.by_id.values())
+        return list(self.merged().values())
+
+    def merged(self) -> Mapping[str, Any]:
+        """The same by id. Valid until the next change."""
+        return self.by_id
 
     def put(self, item: Any) -> None:
         self._unindex(self.by_id.get(item.id))
@@ -92,7 +96,7 @@ class Rows:
         return rows
 
     def find(self, index: str, key: str) -> Iterator[Any]:
-        return (self.by_id[item_id] for item_id in list(self._indexes[index].get(key, ())))
+        return map(self.by_id.__getitem__, list(self._indexes[index].get(key, ())))
 
     def _unindex(self, item: Any) -> None:
         if item is None:

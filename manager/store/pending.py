@@ -6,7 +6,7 @@ decision on a state that never came to be is ever committed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import Any
 
@@ -26,13 +26,13 @@ class PendingRows(Rows):
     def get(self, item_id: str) -> Any:
         return self.by_id.get(item_id) if item_id in self._changed else self._applied.get(item_id)
 
-    def all(self) -> list[Any]:
+    def merged(self) -> Mapping[str, Any]:
         if not self._changed:
-            return self._applied.all()
+            return self._applied.by_id
         items = self._applied.by_id | self.by_id
         for item_id in self._changed - self.by_id.keys():
             items.pop(item_id, None)
-        return list(items.values())
+        return items
 
     def find(self, index: str, key: str) -> Iterator[Any]:
         applied = self._applied.find(index, key)

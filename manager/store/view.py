@@ -3,6 +3,7 @@ reads is consistent."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TypeVar
 
 from api.types.httpproxy import HttpCertificate, HttpConfig
@@ -33,8 +34,12 @@ class View:
     def all(self, kind: type[T]) -> list[T]:
         return self._tables.rows[TABLE_OF[kind].name].all()
 
+    def by_id(self, kind: type[T]) -> Mapping[str, T]:
+        """As `all`, without a copy: valid until the next change."""
+        return self._tables.rows[TABLE_OF[kind].name].merged()
+
     def empty(self, table: Table) -> bool:
-        return not self._tables.rows[table.name].all()
+        return not self._tables.rows[table.name].merged()
 
     def cluster(self) -> Cluster | None:
         """The cluster object; None before the first manager has written it."""

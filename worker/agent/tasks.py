@@ -46,6 +46,8 @@ class TaskManager:
         self._barrier = StartBarrier(clock)
         self._tasks: dict[str, AssignedTask] = {}
         self._controllers: dict[str, Controller] = {}
+        self._exclusive: set[str] = set()
+        """The tasks that need the lease while they run."""
         self._index, self._index_at = 0, 0.0
         self._watches: set[asyncio.Event] = set()
         self._strays_sought = False
@@ -55,7 +57,7 @@ class TaskManager:
         return {task_id: item.status for task_id, item in self._tasks.items()}
 
     def needs_lease(self) -> bool:
-        return any(is_exclusive(item.task.labels) and not item.status.state.terminal for item in self._tasks.values())
+        return any(not self._tasks[task_id].status.state.terminal for task_id in self._exclusive)
 
     def pids(self, service_ids: Collection[str]) -> dict[str, int]:
         """The main processes of these services' running tasks."""
@@ -88,7 +90,7 @@ class TaskManager:
 
     async def start_up(self) -> None:
         """Take up again the tasks from before the restart; their containers are adopted by the controllers."""
-        self._tasks = await self._storage.tasks()
+        self._remember(await self._storage.tasks())
         for item in self._tasks.values():
             if not item.reported and not item.retired:
                 self.reporter.report(item.task.id, item.status)
@@ -121,11 +123,16 @@ class TaskManager:
 
     async def _save_and_apply(self, changed: dict[str, AssignedTask]) -> None:
         # Memory first, then the write, here and in `_moved`: writes then go to disk in the order of the changes.
-        self._tasks.update(changed)
+        self._remember(changed)
         await self._storage.save(changed.values())
         for task_id in changed:
             if task_id in self._tasks:  # a task can end and be removed during the write
                 self._apply(self._tasks[task_id])
+
+    def _remember(self, items: dict[str, AssignedTask]) -> None:
+        self._tasks.update(items)
+        self._exclusive -= items.keys()
+        self._exclusive |= {task_id for task_id, item in items.items() if is_exclusive(item.task.labels)}
 
     async def _remove_strays(self, known: Collection[str]) -> None:
         """Remove containers of tasks unknown to the managers and to our records: the records were lost, and the
@@ -204,6 +211,7 @@ class TaskManager:
         del self._controllers[task_id]
         if self._tasks[task_id].retired:
             del self._tasks[task_id]
+            self._exclusive.discard(task_id)
             await self._storage.remove(task_id)
 
     async def _moved(self, task_id: str, status: TaskStatus) -> None:

@@ -23,7 +23,7 @@ from api.types.dispatch import (
 )
 from api.types.objects import Node, NodeDescription, NodeState, Task, TaskState, TaskStatus
 from base.supervise import TaskOwner
-from manager.dispatcher.assignments import difference, same_order, wanted
+from manager.dispatcher.assignments import difference, is_wanted, same_order
 from manager.dispatcher.dispatcher import Dispatcher, host_of
 from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.statuses import merged
@@ -37,6 +37,10 @@ S = TaskState
 
 
 # --- pure parts --------------------------------------------------------------------------------------------------
+
+
+def wanted(tasks):
+    return {task.id: task for task in tasks if is_wanted(task)}
 
 
 def test_the_difference_leads_from_what_was_sent_to_what_is_wanted() -> None:
