@@ -78,5 +78,5 @@ def _write(address: str, row: int, tls: ssl.SSLContext | None) -> Request:
     except (OSError, HTTPException) as error:
         return Request(row, sent, error=type(error).__name__)
     if response.status != 201:
-        return Request(row, sent, error=f"HTTP {response.status}")
+        return Request(row, sent, error=f"HTTP {response.status} ({' '.join(body.split())[:100]})")
     return Request(row, sent, served_by=body)
