@@ -85,6 +85,23 @@ class Exit(msgspec.Struct, frozen=True):
     error: str = ""
 
 
+class CheckLimits(msgspec.Struct, frozen=True):
+    """Of a health check."""
+
+    timeout_s: float
+    """From the start of the process. Then it is killed."""
+    output_bytes: int
+    """Further output is discarded."""
+    owner: tuple[int, int]
+    """Of its pipe, as in `ProcessIO`."""
+
+
+class CheckResult(msgspec.Struct, frozen=True):
+    code: int | None
+    """None after the timeout."""
+    output: bytes
+
+
 class LogEnd(msgspec.Struct, frozen=True):
     """Where a log ended at some moment."""
 
@@ -199,6 +216,10 @@ class Runtime(Protocol):
 
     async def exec(self, container_id: str, exec_id: str, process: dict[str, Any], io: ProcessIO) -> Process:
         """Start another process (OCI `process` object) in a running container."""
+        ...
+
+    async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
+        """Run a health check to its end. Raises as `exec`."""
         ...
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> Process | None:

@@ -61,9 +61,6 @@ STILL_RUNNING_S = 0.5
 ATTACH_S = 60.0
 """For the client of a task with `wait_for_attach`, which may have to log in by SSH first."""
 
-HEALTH_POLL_S = 0.25
-"""Pause between two looks at the health of a container with a health check."""
-
 _PHASES = {
     "created": Phase.CREATED,
     "running": Phase.RUNNING,
@@ -94,6 +91,8 @@ class ContainerApi(ContainerLogs, Protocol):
     async def remove(self, ref: str, *, force: bool = False, volumes: bool = False) -> None: ...
 
     async def wait(self, ref: str) -> int: ...
+
+    async def wait_for_health_change(self, ref: str, known: str) -> None: ...
 
     async def inspect(self, ref: str) -> ContainerInspect: ...
 
@@ -160,6 +159,8 @@ class EngineAdapter:
         """By container, the tasks with secrets or configs."""
         self._need_client: set[str] = set()
         """The containers of tasks with `wait_for_attach`."""
+        self._health: dict[str, str] = {}
+        """By container, as last observed. `wait` must not miss a change that came after the observation."""
         self._ids: dict[str, str] = {}
         """Task -> container, learnt; the label on the container is the source of truth."""
         self._looked = False
@@ -184,6 +185,8 @@ class EngineAdapter:
     async def observe(self, task: Task) -> Observation:
         """By the known id, else by label: also a container from before a crash is found."""
         seen = await self._observe(task)
+        if seen.container_id:
+            self._health[seen.container_id] = seen.health
         if seen.container_id and used(task.spec.container_spec):
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:
@@ -197,6 +200,7 @@ class EngineAdapter:
                 return _observation(await self._containers.inspect(known))
             self._ids.pop(task.id, None)
             self._with_secrets.pop(known, None)
+            self._health.pop(known, None)
         if not self._looked or task.id in self._unsure:
             await self._look()
             self._unsure.discard(task.id)
@@ -255,23 +259,12 @@ class EngineAdapter:
 
     async def wait(self, container_id: str) -> None:
         with contextlib.suppress(NotFound):
-            health = _health((await self._containers.inspect(container_id)).state)
-            if health:
-                await self._wait_for_change(container_id, health)
+            if health := self._health.get(container_id):
+                await self._containers.wait_for_health_change(container_id, health)
                 return
             await self._containers.wait(container_id)
             if (await self._containers.inspect(container_id)).state.running:
                 await asyncio.sleep(STILL_RUNNING_S)
-
-    async def _wait_for_change(self, container_id: str, health: str) -> None:
-        """Until the container has ended or its health has changed."""
-        while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(HEALTH_POLL_S):
-                    await self._containers.wait(container_id)
-            state = (await self._containers.inspect(container_id)).state
-            if not state.running or _health(state) != health:
-                return
 
     async def stop(self, container_id: str, grace_ns: int) -> None:
         with contextlib.suppress(NotFound, NotModified):
@@ -285,6 +278,7 @@ class EngineAdapter:
                 if not await self._containers.list(all=True, filters={"network": [network_id]}):
                     await self._networks.unmake(network_id)
         self._with_secrets.pop(container_id, None)
+        self._health.pop(container_id, None)
         self._need_client.discard(container_id)
         self._ids = {task_id: known for task_id, known in self._ids.items() if known != container_id}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import shutil
@@ -18,11 +19,11 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from api.errors import Conflict, InvalidArgument, NotFound
+from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base.supervise import alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
-from worker.engine.interfaces import ProcessIO
+from worker.engine.interfaces import CheckLimits, ProcessIO
 from worker.engine.logs.following import Follow, read_logs
 from worker.engine.runtime import frames, runtime, spec
 from worker.engine.runtime.clients import MAX_SPILL
@@ -252,6 +253,49 @@ async def test_exec_runs_in_the_same_container_and_loses_no_early_byte(bench: Be
     await bench.runtime.delete(cid)
     with pytest.raises(NotFound):
         await bench.exec(cid, ["true"])
+
+
+async def test_health_checks_share_one_process(bench: Bench) -> None:
+    cid, _ = await bench.create(["sleep", "60"])
+    await bench.runtime.start(cid)
+
+    async def check(*args: str, timeout_s: float = 30) -> tuple[int | None, bytes]:
+        process = spec.process(spec.ProcessSettings(args=list(args), env=["PATH=/bin"]), bench.host)
+        result = await bench.runtime.run_check(cid, process, CheckLimits(timeout_s, 10, (0, 0)))
+        return result.code, result.output
+
+    results = await asyncio.gather(*(check("sh", "-c", f"hostname; echo {n} >&2; exit {n}") for n in range(20)))
+    assert results == [(n, f"box\n{n}\n".encode()) for n in range(20)]
+    assert await check("sh", "-c", "yes | head -c 3000000") == (0, b"y\n" * 5)
+    assert await check("sh", "-c", "kill -9 $$") == (137, b"")
+    with pytest.raises(InvalidArgument, match="executable file not found"):
+        await check("nope")
+    assert await check("sleep", "70", timeout_s=0.05) == (None, b"")
+    async with asyncio.timeout(10):
+        while len(await bench.runtime.pids(cid)) > 1:
+            await asyncio.sleep(0.01)
+    assert await check("sh", "-c", "sleep 70 & echo left") == (0, b"left\n"), "its child keeps the pipe open"
+
+    (runner,) = [pid for pid in children(bench.runtime._zygote.pid) if not children(pid)]
+    async with alongside(check("sleep", "70")) as running:
+        await wait_for(lambda: any(b"sleep" in cmdline(pid) for pid in children(runner)), "the check")
+        os.kill(runner, signal.SIGKILL)
+        with pytest.raises(Internal, match="has exited"):
+            await running
+    assert await check("true") == (0, b"")
+    await bench.runtime.delete(cid)
+    with pytest.raises(NotFound):
+        await check("true")
+
+
+def children(pid: int) -> list[int]:
+    return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def cmdline(pid: int) -> bytes:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    return b""
 
 
 async def test_a_detached_exec_ends_though_nobody_reads_it(bench: Bench) -> None:

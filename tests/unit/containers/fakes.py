@@ -12,6 +12,8 @@ from api.types.endpoint import EndpointSettings
 from base.clock import NS
 from worker.engine.interfaces import (
     STDOUT,
+    CheckLimits,
+    CheckResult,
     ContainerPlan,
     Exit,
     ImageView,
@@ -118,6 +120,7 @@ class FakeRuntime:
         self.refuses: ShoalError | None = None
         self.paused: set[str] = set()
         self.updates: list[dict[str, Any]] = []
+        self.checks: list[asyncio.Future[CheckResult]] = []
         self.execs: list[dict[str, Any]] = []
 
     def looks_for_links(self, runtime: str) -> bool:
@@ -170,6 +173,11 @@ class FakeRuntime:
         made = FakeProcess(2000, self.clock)
         self.processes[f"exec {exec_id}"] = made
         return made
+
+    async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
+        self.execs.append(process)
+        self.checks.append(asyncio.get_running_loop().create_future())
+        return await self.checks[-1]
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> FakeProcess | None:
         return self.processes.get(f"exec {exec_id}")

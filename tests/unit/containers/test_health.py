@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.container import HealthConfig
+from base.supervise import alongside
 from tests.unit.containers.conftest import Bench
 from worker.engine.containers.lifecycle.health import (
     HEALTHY,
@@ -19,6 +20,7 @@ from worker.engine.containers.lifecycle.health import (
     judge,
     pause_ns,
 )
+from worker.engine.interfaces import CheckResult
 
 MS = 1_000_000
 S = 1000 * MS
@@ -66,14 +68,14 @@ async def test_checks_run_while_the_container_does(bench: Bench) -> None:
     assert (await bench.containers.list())[0].status.endswith("(health: starting)")
     for number, (code, status) in enumerate([(0, HEALTHY), (1, UNHEALTHY)], start=1):
         await next_check(bench, number)
-        probe = [process for key, process in bench.runtime.processes.items() if key.startswith("exec ")][-1]
-        async with asyncio.timeout(5):
-            while not probe.streams:
-                await asyncio.sleep(0.002)
-            probe.says(b"seen")
-            probe.ends(code)
-            while bench.containers.get("web").health.status != status:
-                await asyncio.sleep(0.002)
+        async with alongside(
+            bench.containers.wait_for_health_change("web", [STARTING, HEALTHY][number - 1])
+        ) as waiting:
+            await asyncio.sleep(0)
+            assert not waiting.done()
+            bench.runtime.checks[-1].set_result(CheckResult(code, b"seen"))
+            await asyncio.wait_for(waiting, 5)
+        assert bench.containers.get("web").health.status == status
     assert bench.runtime.execs[0]["args"] == ["check", "me"]
     health = (await bench.containers.inspect("web")).state.health
     assert [(result.exit_code, result.output) for result in health.log] == [(0, "seen"), (1, "seen")]  # type: ignore[union-attr]
@@ -81,19 +83,20 @@ async def test_checks_run_while_the_container_does(bench: Bench) -> None:
         "health_status: healthy",
         "health_status: unhealthy",
     ]
-    bench.runtime.processes[container_id].ends(0)
-    await bench.containers.wait("web")
+    await bench.containers.wait_for_health_change("web", HEALTHY)  # it has changed since
+    async with alongside(bench.containers.wait_for_health_change("web", UNHEALTHY)) as waiting:
+        await asyncio.sleep(0)
+        bench.runtime.processes[container_id].ends(0)
+        await asyncio.wait_for(waiting, 5)
 
 
 async def test_a_check_that_ends_with_its_container_is_no_failure(bench: Bench) -> None:
     config = HealthConfig(test=["CMD", "check"], interval=5 * MS, retries=1)
     container_id = await bench.run("web", healthcheck=config)
     await next_check(bench, 1)
-    probe = next(process for key, process in bench.runtime.processes.items() if key.startswith("exec "))
-    async with asyncio.timeout(5):
-        while not probe.streams:
-            await asyncio.sleep(0.002)
-    probe.ends(KILLED_EXIT_CODE)  # by the kernel, before the engine hears of the container's end
+    bench.runtime.checks[0].set_result(
+        CheckResult(KILLED_EXIT_CODE, b"")
+    )  # by the kernel, before the engine hears of the container's end
     await asyncio.sleep(0)
     bench.runtime.processes[container_id].ends(0)
     await bench.containers.wait("web")
@@ -103,15 +106,13 @@ async def test_a_check_that_ends_with_its_container_is_no_failure(bench: Bench) 
 
 @pytest.mark.promise("containers.create.b19")
 async def test_a_check_that_hangs_is_a_failure(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    killed: list[int] = []
-    monkeypatch.setattr("worker.engine.containers.lifecycle.health.os.kill", lambda pid, number: killed.append(number))
     monkeypatch.setattr(
         "worker.engine.containers.lifecycle.health._END_HEARD_S", 0.01
     )  # the test's processes have no pid
     config = HealthConfig(test=["CMD", "check"], interval=5 * MS, timeout=10 * MS, retries=1)
     await bench.run("web", healthcheck=config)
-    async with asyncio.timeout(5):
-        while bench.containers.get("web").health.status != UNHEALTHY:
-            await asyncio.sleep(0.002)
-    assert killed[0] == 9
+    await next_check(bench, 1)
+    bench.runtime.checks[0].set_result(CheckResult(None, b""))
+    await asyncio.wait_for(bench.containers.wait_for_health_change("web", STARTING), 5)
+    assert bench.containers.get("web").health.status == UNHEALTHY
     assert "exceeded timeout" in bench.containers.get("web").health.log[0].output

@@ -109,7 +109,7 @@ class Containers:
         self.secret_mounts, self.starts = starter.secret_mounts, starter.starts
         self.execs = Execs(deps)
         health = HealthChecks(deps, self.execs)
-        self.health_checks = health.checks
+        self.health_checks, self.wait_for_health_change = health.checks, health.wait_for_change
 
         def began(container: Container) -> None:
             health.begin(container)

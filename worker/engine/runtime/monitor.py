@@ -13,6 +13,7 @@ import os
 import socket
 import time
 import traceback
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from base import smallfiles
@@ -37,7 +38,7 @@ def main(plan: dict[str, Any], program: str, connection: socket.socket, null: in
     process without one; never returns."""
     code = 1
     try:
-        _detach_from_daemon()
+        detach_from_daemon()
         Monitor(plan, program, connection, null).run()
         code = 0
     except BaseException:  # noqa: BLE001 - the last line of defence: leave a trace for the daemon's log
@@ -47,7 +48,7 @@ def main(plan: dict[str, Any], program: str, connection: socket.socket, null: in
         os._exit(code)
 
 
-def _detach_from_daemon() -> None:
+def detach_from_daemon() -> None:
     os.setsid()
     null = os.open("/dev/null", os.O_RDWR)
     for number in (0, 1, 2):
@@ -75,6 +76,30 @@ def last_message(log: str) -> str:
     except (LookupError, TypeError, ValueError):
         pass
     return message
+
+
+def runtime_error(directory: str, status: int) -> str:
+    """The OCI runtime's reason for a failure: the last message of its own log."""
+    try:
+        message = last_message(smallfiles.read(f"{directory}/log"))
+    except OSError:
+        message = ""
+    return message or f"the runtime ended with {exitfile.exit_code(status)}"
+
+
+def spawn_scored(
+    reactor: Reactor, argv: list[str], stdio: tuple[int, int, int], score: int | None, ended: Callable[[int], None]
+) -> None:
+    """The process inherits its OOM score: crun sets none for an exec, and crun 1.8 takes 0 for not set."""
+    own = smallfiles.read(_OOM_SCORE)
+    differs = score is not None and score != int(own)
+    try:
+        if differs:
+            smallfiles.write(_OOM_SCORE, str(score))
+        reactor.spawn(argv, stdio, ended)
+    finally:
+        if differs:
+            smallfiles.write(_OOM_SCORE, own)
 
 
 class Monitor:
@@ -152,23 +177,11 @@ class Monitor:
             stdin = None if self._plan["stdin"] else null
             theirs = self._stdio.pipes(stdin, owner=self._plan["owner"])
         try:
-            self._spawn_scored(theirs)
+            spawn_scored(self._reactor, self._plan["create"], theirs, self._plan["oom_score_adj"], self._created)
         except OSError as error:
             self._fail(f"{self._plan['create'][0]}: {error.strerror}")
         for fd in {null, *theirs}:
             os.close(fd)
-
-    def _spawn_scored(self, stdio: tuple[int, int, int]) -> None:
-        """The process inherits its OOM score: crun sets none for an exec, and crun 1.8 takes 0 for not set."""
-        own, wanted = smallfiles.read(_OOM_SCORE), self._plan["oom_score_adj"]
-        differs = wanted is not None and wanted != int(own)
-        try:
-            if differs:
-                smallfiles.write(_OOM_SCORE, str(wanted))
-            self._reactor.spawn(self._plan["create"], stdio, self._created)
-        finally:
-            if differs:
-                smallfiles.write(_OOM_SCORE, own)
 
     def _await_console(self) -> None:
         """The runtime sends the terminal's other side to a socket."""
@@ -188,7 +201,7 @@ class Monitor:
 
     def _created(self, status: int) -> None:
         if status != 0:
-            self._fail(self._error_text(status))
+            self._fail(runtime_error(self._directory, status))
             return
         self._pid = int(smallfiles.read(self._path("pid")))
         self._oom = Oom(self._pid)
@@ -219,7 +232,7 @@ class Monitor:
             return
 
         def started(status: int) -> None:
-            message = "" if status == 0 else self._error_text(status)
+            message = "" if status == 0 else runtime_error(self._directory, status)
             self._peers.send(connection, frames.STARTED, message.encode())
 
         try:
@@ -227,14 +240,6 @@ class Monitor:
         except OSError as error:
             message = f"{self._plan['start'][0]}: {error.strerror}"
             self._peers.send(connection, frames.STARTED, message.encode())
-
-    def _error_text(self, status: int) -> str:
-        """The runtime's reason for a failure: the last message of its own log."""
-        try:
-            message = last_message(smallfiles.read(self._path("log")))
-        except OSError:
-            message = ""
-        return message or f"the runtime ended with {exitfile.exit_code(status)}"
 
     # --- between the process and its clients -----------------------------------------------------------------------
 

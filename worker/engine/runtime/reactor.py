@@ -100,11 +100,17 @@ class Reactor:
         finally:
             os.close(null)
 
-    def claim(self, pid: int, ended: Callable[[int], None]) -> None:
-        """`pid` is the container's process, which may have ended before its pid file was read. From now on, every other
-        ending child is an orphan of the container."""
-        early, self._unclaimed = self._unclaimed or {}, None
+    def claim(self, pid: int, ended: Callable[[int], None], *, more: bool = False) -> None:
+        """`pid` is the container's process, which may have ended before its pid file was read. Unless `more` processes
+        will be claimed, every other child that ends from now on is an orphan of the container."""
+        early = self._unclaimed or {}
+        if not more:
+            self._unclaimed = None
         if pid in early:
-            ended(early[pid])
+            ended(early.pop(pid))
         else:
             self._children[pid] = ended
+
+    def forget_unclaimed(self) -> None:
+        """The children that have ended so far were orphans."""
+        self._unclaimed = {}

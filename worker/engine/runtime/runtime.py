@@ -12,6 +12,7 @@ import contextlib
 import json
 import logging
 import os
+import secrets
 import shutil
 import signal
 from collections.abc import Sequence
@@ -24,10 +25,11 @@ from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base import faultpoint, smallfiles
 from base.clock import Clock, SystemClock
 from base.supervise import TaskOwner, alongside, to_its_end
-from worker.engine.interfaces import ContainerPlan, Exit, Process, ProcessIO
+from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer, scopes
 from worker.engine.runtime.bpf_cache import BpfCache
 from worker.engine.runtime.cgroupwarmup import CgroupWarmup
+from worker.engine.runtime.checks import CheckClient
 from worker.engine.runtime.crun import Crun
 from worker.engine.runtime.errors import failure
 from worker.engine.runtime.process import EndedProcess, MonitoredProcess, connect, read_exit
@@ -64,6 +66,7 @@ class MonitorRuntime:
         self._crun = Crun(binary, exec_root / "crun", arguments)
         self._clock = clock or SystemClock()
         self._zygote = ZygoteLink(binary, self._place_zygote)
+        self._checks = CheckClient(self._zygote)
         self._systemd = scopes.systemd_runs()
         self._always_scope = always_scope
         self._shared_scope = False
@@ -107,6 +110,7 @@ class MonitorRuntime:
             process.close()
         await self._owner.close()
         self._grace.close()
+        self._checks.close()
         await self._zygote.close()
 
     def has(self, container_id: str) -> bool:
@@ -296,6 +300,26 @@ class MonitorRuntime:
         if not io.keep_exit:
             self._owner.spawn(self._forget_exec(directory, created), name=f"exec {exec_id[:SHORT]}")
         return created
+
+    async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
+        self._process(container_id)
+        directory = self._exec_directory(container_id, secrets.token_hex(SHORT // 2))
+        try:
+            directory.mkdir(mode=0o700)
+            smallfiles.write(f"{directory}/process.json", msgspec.json.encode(process))
+            request = msgspec.structs.asdict(limits) | {
+                "argv": self._crun.argv_exec(container_id, directory, tty=False),
+                "directory": str(directory),
+                "oom_score_adj": process.get("oomScoreAdj"),
+            }
+            response = await self._checks.run(request)
+        except OSError as error:
+            raise Internal(f"failed to start the health check: {error}") from error
+        finally:
+            _remove(directory)
+        if response["error"]:
+            raise failure("exec", response["error"], process)
+        return CheckResult(response["code"], bytes.fromhex(response["output"]))
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> Process | None:
         directory = self._exec_directory(container_id, exec_id)

@@ -15,7 +15,7 @@ from typing import Any
 
 from api.errors import InvalidArgument
 from base.clock import Clock
-from worker.engine.interfaces import ContainerPlan, Process, ProcessIO
+from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Process, ProcessIO
 from worker.engine.runtime.runtime import MonitorRuntime
 
 Command = Sequence[str]
@@ -112,6 +112,9 @@ class Runtimes:
 
     async def exec(self, container_id: str, exec_id: str, process: dict[str, Any], io: ProcessIO) -> Process:
         return await self._of(container_id).exec(container_id, exec_id, process, io)
+
+    async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
+        return await self._of(container_id).run_check(container_id, process, limits)
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> Process | None:
         return await self._of(container_id).adopt_exec(container_id, exec_id)

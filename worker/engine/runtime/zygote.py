@@ -1,4 +1,4 @@
-"""The zygote: a small single-threaded process that forks a monitor for each container or exec.
+"""The zygote: a small single-threaded process that forks a monitor for each container or exec, and the check runner.
 
 Run as `python -I -S zygote.py FD RUNTIME FILES`; the daemon itself has threads and must never fork. FD is a
 SOCK_SEQPACKET socket to the daemon: each message is a monitor's plan (JSON) with a descriptor, the monitor's control
@@ -16,10 +16,11 @@ import resource
 import signal
 import socket
 import sys
+from typing import NoReturn
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))))
 
-from worker.engine.runtime import inheritance, memfd, monitor, nulldevice
+from worker.engine.runtime import checkrunner, inheritance, memfd, monitor, nulldevice
 
 MAX_MESSAGE = 64 * 1024
 
@@ -47,8 +48,19 @@ def serve(daemon: socket.socket, program: str) -> None:
         connection = socket.socket(fileno=descriptors[0])
         if os.fork() == 0:
             daemon.close()
-            monitor.main(json.loads(message), program, connection, null)
+            plan = json.loads(message)
+            if plan.get("check_runner"):
+                _run_checks(program, connection, null)
+            monitor.main(plan, program, connection, null)
         connection.close()
+
+
+def _run_checks(program: str, connection: socket.socket, null: int) -> NoReturn:
+    try:
+        monitor.detach_from_daemon()
+        checkrunner.CheckRunner(program, connection, null).run()
+    finally:
+        os._exit(0)
 
 
 if __name__ == "__main__":

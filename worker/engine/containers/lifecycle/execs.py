@@ -29,7 +29,7 @@ from worker.engine.containers.rootfs.inroot import read_text
 from worker.engine.containers.states import Status, not_running
 from worker.engine.containers.store import Container
 from worker.engine.files import pathcalls
-from worker.engine.interfaces import STDOUT, Process, ProcessIO, Stream
+from worker.engine.interfaces import STDOUT, CheckLimits, CheckResult, Process, ProcessIO, Stream
 from worker.engine.runtime import apparmor, capabilities, users
 from worker.engine.runtime.spec import ProcessSettings, Rlimit, process
 
@@ -261,12 +261,20 @@ class Execs:
             await self._save(item)
 
     async def run(self, container: Container, command: list[str]) -> tuple[Process, Stream]:
-        """A command of the engine's own (a health check) with the container's settings; not kept here."""
+        """A command of the engine's own (a backup hook) with the container's settings; not kept here."""
         item = Exec(hex_id(), container, ExecBody(), command)
         settings = await self._settings(item)
         io = ProcessIO(owner=self._deps.remap_of(container.record).ids.root)
         running = await self._deps.runtime.exec(container.id, item.id, process(settings, self._deps.host), io)
         return running, await running.attach()
+
+    async def run_check(
+        self, container: Container, command: list[str], timeout_s: float, output_bytes: int
+    ) -> CheckResult:
+        """A health check, with the container's settings. It is in no list of execs."""
+        settings = await self._settings(Exec("", container, ExecBody(), command))
+        limits = CheckLimits(timeout_s, output_bytes, self._deps.remap_of(container.record).ids.root)
+        return await self._deps.runtime.run_check(container.id, process(settings, self._deps.host), limits)
 
     async def _identity(self, container: Container, user: str) -> users.Identity:
         """The user by the files of the running container. Raises InvalidArgument."""

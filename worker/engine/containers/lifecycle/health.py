@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 import signal
 from collections import deque
 from collections.abc import Sequence
@@ -25,7 +24,6 @@ from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
-from worker.engine.interfaces import Process, Stream
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +57,8 @@ class Watch(msgspec.Struct):
     streak: int = 0
     """Failures in a row."""
     log: deque[Probe] = msgspec.field(default_factory=lambda: deque(maxlen=PROBES_KEPT))
+    changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    """Set and replaced when the status changes."""
 
 
 def command(config: HealthConfig | None, shell: Sequence[str] | None = None) -> list[str] | None:
@@ -108,6 +108,17 @@ class HealthChecks:
                 watch.log = before.log  # why the last run failed is still of interest
             self._deps.owner.spawn(self._watch(container, watch, config, line), name=f"health {container.id[:12]}")
 
+    async def wait_for_change(self, ref: str, known: str) -> None:
+        """Returns when the status is not `known`, or the present run has ended. Raises NotFound."""
+        container = self._deps.store.get(ref)
+        watch: Watch | None = container.health
+        if watch is not None and watch.status == known and container.running:
+            async with asyncio.TaskGroup() as group:
+                waits = [group.create_task(event.wait()) for event in (watch.changed, container.run_ended)]
+                await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+                for each in waits:
+                    each.cancel()
+
     async def _watch(self, container: Container, watch: Watch, config: HealthConfig, line: list[str]) -> None:
         ended = container.run_ended
         while not ended.is_set():
@@ -146,36 +157,25 @@ class HealthChecks:
             retries=config.retries or RETRIES,
         )
         if watch.status != before:
+            watch.changed.set()
+            watch.changed = asyncio.Event()
             action = f"health_status: {watch.status}"
             self._deps.events.publish("container", action, container.id, container.attributes())
 
     async def _probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
         """(exit code, beginning of the output)."""
         try:
-            process, stream = await self._execs.run(container, line)
+            result = await self._execs.run_check(container, line, timeout_s, OUTPUT_BYTES_MAX + 1)
         except ShoalError as error:
             return HUNG_EXIT_CODE, error.message
-        output = bytearray()
-        try:
-            async with asyncio.timeout(timeout_s):
-                await _collect(stream, output)
-                return (await process.wait()).code, _text(output)
-        except TimeoutError:
-            _kill(process)
-            time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
-            text = f": {_text(output)}" if output else ""
-            return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){text}"
-        finally:
-            await stream.close()
+        if result.code is not None:
+            return result.code, _text(result.output)
+        time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
+        text = f": {_text(result.output)}" if result.output else ""
+        return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){text}"
 
 
-async def _collect(stream: Stream, found: bytearray) -> None:
-    """The beginning, with one byte more than is shown if there is more."""
-    async for _, data in stream:
-        found += data[: OUTPUT_BYTES_MAX + 1 - len(found)]
-
-
-def _text(output: bytearray) -> str:
+def _text(output: bytes) -> str:
     more = "..." if len(output) > OUTPUT_BYTES_MAX else ""
     return output[:OUTPUT_BYTES_MAX].decode("utf-8", "replace") + more
 
@@ -187,10 +187,3 @@ def _exiting(pid: int) -> bool:
     except (FileNotFoundError, ProcessLookupError):
         return True
     return state in "ZX" or bool(int(fields[5]) & _EXITING)
-
-
-def _kill(process: Process) -> None:
-    try:
-        os.kill(process.pid, signal.SIGKILL)
-    except ProcessLookupError:
-        log.debug("a health check ended while it was being killed pid=%s", process.pid)
