@@ -17,9 +17,8 @@ from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import NetworkCreate
 from tests.integration.networking import alone, ask_from, controller, echo, links, request, sole_address
 from tests.integration.shoald import running
-from tests.support.host_rules import listed
+from tests.support.host_rules import listed, nft
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root
@@ -65,9 +64,9 @@ def test_two_engines_on_one_host_do_not_disturb_each_other(tmp_path: Path) -> No
 
 def test_forty_engines_that_take_their_bridges_along_leave_nothing(tmp_path: Path) -> None:
     async def body() -> None:
-        await asyncio.to_thread(apply_here, "add table ip filter")
+        await asyncio.to_thread(nft, "add table ip filter")
         await asyncio.to_thread(
-            apply_here, "add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }"
+            nft, "add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }"
         )
         before = await asyncio.to_thread(listed)
         for number in range(40):

@@ -15,9 +15,9 @@ from pyroute2 import IPRoute
 from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from tests.integration.networking import alone, ask, ask_from, controller, echo, request, wire
+from tests.support.host_rules import nft
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
-from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
 
@@ -115,7 +115,7 @@ def test_no_router_for_neighbours_where_the_engine_turned_forwarding_on(
                 await networks.detach(("web" * 64)[:64])
                 await networks.remove("six")
                 assert reached(outside) == [False, False]
-            apply_here("flush ruleset")
+            nft("flush ruleset")
             async with controller(tmp_path):
                 assert reached(outside) == [False, False]
             async with controller(tmp_path, config=OPEN):
@@ -149,13 +149,13 @@ def test_other_programs_keep_their_ways(tmp_path: Path, places: tuple[Path, Path
             with netns.call(outside, lambda: socket.create_server(("", PORT))):
                 assert reached(behind, ("10.99.0.2",)) == [True]
             assert reached(outside, BEHIND[:1]) == [False]
-            apply_here(
+            nft(
                 "add table ip nat\n"
                 "add chain ip nat PREROUTING { type nat hook prerouting priority -100; }\n"
                 f"add rule ip nat PREROUTING iifname wire0 tcp dport 9000 dnat to {BEHIND[0]}:{PORT}"
             )
             assert reached(outside, ("10.99.0.1",), 9000) == [True]
-            apply_here(FORWARD)
+            nft(FORWARD)
             async with asyncio.timeout(2):
                 while await asyncio.to_thread(reached, outside, BEHIND[:1]) != [True]:
                     await asyncio.sleep(0.02)
@@ -218,7 +218,7 @@ def test_a_routed_network_has_published_ports_at_its_own_addresses(tmp_path: Pat
                 assert web.ports["80/tcp"] == [PortBinding(host_ip=every, host_port="") for every in ("0.0.0.0", "::")]
                 # No port of the host is taken, so another container may ask for the same.
                 await networks.attach(request(tmp_path, "two", "routed", ports=ports))
-            apply_here("flush ruleset")
+            nft("flush ruleset")
             async with controller(tmp_path) as networks:
                 await networks.reconcile([web_id, ("two" * 64)[:64]])
                 assert web.netns is not None

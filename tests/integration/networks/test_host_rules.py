@@ -17,9 +17,10 @@ from api.types.endpoint import PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from lab.paths import TOOLS, tool_environment
 from tests.integration.networking import alone, ask, controller, echo, request, wire
-from tests.support.host_rules import listed
+from tests.support.host_rules import listed, nft
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.firewall.foreignrules import OWN
+from worker.engine.networks.firewall.watch import RuleWatcher
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import OPTION_ICC, OPTION_MASQUERADE, OPTION_SOURCE
 from worker.engine.syscalls import netns
@@ -87,9 +88,28 @@ def test_what_somebody_takes_out_of_our_tables_is_back_within_a_second(tmp_path:
             await networks.attach(request(tmp_path, "web", "six", ports={"80/tcp": [PortBinding(host_port="8080")]}))
             before = await asyncio.to_thread(listed)
             table = next(line.split()[2] for line in before.splitlines() if line.startswith("table ip shoal_"))
-            await asyncio.to_thread(apply_here, disturbance.format(f"ip {table}", table))
+            await asyncio.to_thread(nft, disturbance.format(f"ip {table}", table))
             assert await asyncio.to_thread(listed) != before
             await right_again(networks, before)
+
+    alone(body)
+
+
+def test_own_changes_start_no_check(tmp_path: Path) -> None:
+    """A check reads all rules and links, and each stopped container deletes elements."""
+
+    async def body() -> None:
+        heard, noticed = asyncio.Queue(), []
+        watcher = RuleWatcher(lambda: noticed.append(True), lambda change: heard.put_nowait(change) or change.deleted)
+        watcher.open()
+        try:
+            for apply, expected in ((apply_here, []), (nft, [True])):
+                await asyncio.to_thread(apply, "add table ip shoal_x")
+                await asyncio.to_thread(apply, "delete table ip shoal_x")
+                assert (await asyncio.wait_for(heard.get(), BACK_S)).deleted
+                assert noticed == expected
+        finally:
+            watcher.close()
 
     alone(body)
 
@@ -100,7 +120,7 @@ def test_a_rule_that_somebody_puts_into_our_tables_is_found_by_the_check(tmp_pat
             await networks.reconcile([])
             before = await asyncio.to_thread(listed)
             table = next(line.split()[2] for line in before.splitlines() if line.startswith("table ip shoal_"))
-            await asyncio.to_thread(apply_here, f"insert rule ip {table} forward accept")
+            await asyncio.to_thread(nft, f"insert rule ip {table} forward accept")
             report = await networks.check_data_plane()
             assert report.repairs == ("rules of the host: ip forward",)
             assert await asyncio.to_thread(listed) == before
@@ -158,7 +178,7 @@ def test_firewalls_that_refuse_by_default_let_containers_through(tmp_path: Path,
     async def body() -> None:
         await asyncio.to_thread(wire, outside := tmp_path / "outside")
         if first:
-            await asyncio.to_thread(apply_here, rules)
+            await asyncio.to_thread(nft, rules)
         async with controller(tmp_path) as networks:
             await networks.reconcile([])
             six = IPAM(config=[IPAMConfig(subnet="fd00:6::/64")])
@@ -166,7 +186,7 @@ def test_firewalls_that_refuse_by_default_let_containers_through(tmp_path: Path,
             ports = {"80/tcp": [PortBinding(host_port="8080")]}
             web = await networks.attach(request(tmp_path, "web", "six", ports=ports))
             if not first:
-                await asyncio.to_thread(apply_here, rules)
+                await asyncio.to_thread(nft, rules)
                 async with asyncio.timeout(BACK_S):
                     while (await asyncio.to_thread(listed)).count(f"chain {OWN}") < rules.count("FORWARD {"):
                         await asyncio.sleep(0.02)

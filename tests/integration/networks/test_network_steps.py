@@ -113,7 +113,7 @@ async def everything(networks: NetworkController, root: Path, heard: Heard) -> d
         "records": stored,
         "book": dict(sandboxes.by_container()),
         "names": copy.deepcopy((sandboxes.names._forward, sandboxes.names._backward)),
-        "balanced": set(networks._overlays._clients),
+        "balanced": {sandbox.id for sandbox in networks._overlays._vips.sandboxes()},
         "files": {path: path.read_text() for path in sorted(root.glob("web/*")) if sandboxes.all()},
         "events": list(heard.all),
     }
