@@ -445,7 +445,7 @@ class RaftNode:
                 while self._applied < index:
                     await self._applied_changed.wait()
         except TimeoutError:
-            raise Unavailable("no leader of the swarm's managers answers; is there a majority?") from None
+            raise Unavailable("no leader responds: check that a majority of the managers is up") from None
         return index
 
     def _ask_read_point(self, context: int) -> None:

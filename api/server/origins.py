@@ -35,7 +35,7 @@ def refusal(headers: Mapping[str, str], *, allowed: str, names: Collection[str],
     if any(sign in headers for sign in _SIGNS):
         return f"a web page may not use this API by a name that is not this machine's: {host}"
     if strict and "." in name and not name.endswith(_PRIVATE):
-        return f"this machine does not know itself as {host}: use its address or its hostname (see docs/SECURITY.md)"
+        return f"unrecognized Host header {host}: use this machine's address or hostname (see docs/SECURITY.md)"
     return ""
 
 

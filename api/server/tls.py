@@ -36,7 +36,7 @@ def context(certificate: Path, key: Path, authorities: Path | None) -> ssl.SSLCo
             pem.trust(found, authorities)
             found.verify_mode = ssl.CERT_REQUIRED
     except (OSError, ValueError) as error:
-        raise InvalidArgument(f"TLS: certificate, key or authorities can't be used: {error}") from None
+        raise InvalidArgument(f"failed to load the TLS certificate, key or CA: {error}") from None
     return found
 
 

@@ -139,7 +139,7 @@ class Allocator:
             for network_id in wanted:
                 address = addresses.take(network_id)
                 if isinstance(address, nets.Exhausted):
-                    log.error("no address for the gate of node=%s", node.id)
+                    log.error("no ingress address is available node=%s", node.id)
                     self._starved = True
                     return
                 ingress_endpoints.append(NetworkAttachment(network_id=network_id, addresses=[address]))

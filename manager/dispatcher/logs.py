@@ -80,7 +80,7 @@ class Subscription:
         if node is None or node_id in self.nodes:
             return
         if node.description is None or node.description.level < LOGS_LEVEL:
-            self._reasons[f"node {node_id} runs a release that does not tell logs"] = None
+            self._reasons[f"node {node_id} runs a release without service logs"] = None
         elif self.wanted.follow or node.status.state is not NodeState.DOWN:
             self.nodes[node_id] = _soon()
         else:

@@ -111,7 +111,7 @@ def preview(view: View, now: int) -> list[Preview]:
         budget = balance.budget(service, cluster)
         if moves and budget:
             due = balance.allowed_at(view.tasks_of_service(service.id), budget, now)
-            hindrance = f"the budget has room for a move in {(due - now) // NS + 1} s" if due > now else ""
+            hindrance = f"the rate limit allows the next move in {(due - now) // NS + 1} s" if due > now else ""
         if moves or hindrance:
             found.append(Preview(service, budget, moves, hindrance))
             tasks = list(after)

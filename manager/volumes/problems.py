@@ -65,7 +65,7 @@ def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str,
 def _transfer(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
     if volume_set.blocked:
         what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {node_name(view, volume_set.node_id)}"
-        yield what, volume_set.blocked, "remove the cause; the move is retried, or at once by shoald volume move"
+        yield what, volume_set.blocked, "fix the cause, then wait for the retry or run shoald volume move"
 
 
 def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[tuple[str, str, str]]:

@@ -131,7 +131,7 @@ class GrpcTransport:
             raise Forbidden(f"node {peer.node_id} is not raft member {message.sender:x}")
         if addr:
             if not self._presence.admit(message.sender, addr, self._peers.get(message.sender), time.monotonic()):
-                raise Forbidden(f"raft member {message.sender:x} still answers at {self._peers[message.sender]}")
+                raise Forbidden(f"raft member {message.sender:x} still responds at {self._peers[message.sender]}")
             self.learn(message.sender, addr)
         return self._events
 

@@ -124,7 +124,7 @@ class Agent:
             except Unavailable as error:
                 self.problem = self.problem or error.message
             if loop.time() >= deadline:
-                raise Unavailable(f"no manager of the swarm answers: {self.problem or 'there is no session'}")
+                raise Unavailable(f"no manager responds: {self.problem or 'there is no session'}")
             await asyncio.sleep(ASK_PAUSE_S)
 
     def reconnect(self) -> None:

@@ -57,7 +57,7 @@ class LogPublisher:
                 await self._read(order.wanted, outbox)
                 await outbox.put(None)
         except* ShoalError as errors:
-            log.debug("logs are told no more order=%s reason=%s", order.id, errors.exceptions[0])
+            log.debug("stopped sending service logs order=%s reason=%s", order.id, errors.exceptions[0])
 
     async def _send(self, message: LogsPublish, outbox: Outbox) -> None:
         """The first message has no lines: it shows the managers that the node is present."""

@@ -214,7 +214,7 @@ def _reason(failed: ExceptionGroup[Exception]) -> ShoalError:
         if isinstance(error, ShoalError):
             return error
     if isinstance(leaves[0], TimeoutError):
-        return NoResponse("the dispatcher did not answer in time")
+        return NoResponse("the dispatcher did not respond in time")
     # A message of another shape, or a full disk: the session ends, the node goes on and tries again.
     log.error("session failed unexpectedly", exc_info=leaves[0])
     return Internal(f"the session failed: {leaves[0]}")

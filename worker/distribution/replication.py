@@ -84,7 +84,7 @@ class Replication:
             async with asyncio.timeout(ASK_S):
                 return await self._source.link.leader.ask(IMAGES_NEEDED, request)
         except TimeoutError:
-            raise Unavailable("no manager answers") from None
+            raise Unavailable("no manager responds") from None
 
     async def needed(self) -> set[str]:
         """Of the images that tasks have fetched, those that a spec or a previous spec needs. Raises a ShoalError when

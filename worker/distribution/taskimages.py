@@ -105,7 +105,7 @@ class TaskImageSource:
             async with asyncio.timeout(limit_s):
                 found = await link.leader.ask(IMAGES_LOCATE, download.image)
         except TimeoutError:
-            raise Unavailable("no manager answers") from None
+            raise Unavailable("no manager responds") from None
         download.ticket = found.ticket
         return PeerFetch(link.peers, self._registries.puller.fetcher, download, found.sources)
 

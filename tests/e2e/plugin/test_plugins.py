@@ -240,7 +240,7 @@ def test_what_can_be_set(docker: Docker) -> None:
     assert inspect(docker)["Config"]["Args"] == ["a", "b"]
     failed = docker.http("POST", f"/v1.24/plugins/{NAME}/enable")
     reason = "it ended with code 1 before it listened on vols.sock: I was told to fail"
-    assert (failed.status, failed.message) == (500, f"plugin {FULL} can't be started: {reason}")
+    assert (failed.status, failed.message) == (500, f"failed to start plugin {FULL}: {reason}")
     assert inspect(docker)["Active"] is False
     assert setting("FAIL=") == (204, "")
     ask(docker, "enable")

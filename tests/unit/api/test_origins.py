@@ -59,7 +59,7 @@ def test_refused(headers: dict[str, str], allowed: str) -> None:
 def test_a_page_that_hides_every_sign_is_known_by_its_name() -> None:
     """By http, and with `referrerPolicy: no-referrer`, a browser sends nothing else."""
     page = {"Host": "evil.example:2375"}
-    assert "does not know itself as evil.example:2375" in refusal(page, allowed="", names=NAMES, strict=True)
+    assert "unrecognized Host header evil.example:2375" in refusal(page, allowed="", names=NAMES, strict=True)
     assert refusal(page, allowed="", names=NAMES, strict=False) == ""
     assert refusal(page, allowed="*", names=NAMES, strict=True) == ""
 

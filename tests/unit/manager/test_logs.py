@@ -211,7 +211,7 @@ async def test_what_is_missing_is_said_and_not_waited_for(tmp_path: Path) -> Non
             await reader.run()
         assert "here" in reader.all()
         assert f"node {worker.identity.node_id} is not available" in reader.incomplete
-        assert f"node {old.identity.node_id} runs a release that does not tell logs" in reader.incomplete
+        assert f"node {old.identity.node_id} runs a release without service logs" in reader.incomplete
 
 
 @pytest.mark.parametrize("follow", [False, True])

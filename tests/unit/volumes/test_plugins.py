@@ -185,7 +185,7 @@ async def test_a_plugin_that_hangs_holds_up_nobody_else(bench: Bench, monkeypatc
         await bench.store.create(VolumeCreate(name="mine"))
         await bench.store.remove("mine")
         assert not hanging.done()
-    assert "no answer to Plugin.Activate in 0.5 s" in hanging.result()
+    assert "no response to Plugin.Activate within 0.5 s" in hanging.result()
     server.close()
     await server.wait_closed()
 

@@ -121,7 +121,7 @@ def _read(directory: Path, scanner: str) -> list[Attestation]:
                 )
             found.append(Attestation(_DOCUMENT, bytes(statement.predicate), name))
     except OSError as error:
-        raise InvalidArgument(f"scanner {scanner}: what it wrote can't be read: {error.strerror}") from error
+        raise InvalidArgument(f"scanner {scanner}: failed to read its output: {error.strerror}") from error
     finally:
         os.close(top)
     if not found:

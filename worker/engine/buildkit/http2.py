@@ -141,7 +141,7 @@ class Frames:
                 number = int.from_bytes(whole[at + 5 : start], "big") & 0x7FFFFFFF
                 at = end
                 if self._headers is not None and kind != _CONTINUATION:
-                    raise Broken("headers were broken off")
+                    raise Broken("truncated headers")
                 if kind == _DATA:
                     self._uncredited += size
                     exchange = self._exchanges.get(number)

@@ -79,7 +79,7 @@ class Sessions:
         """Serve a session until its connection ends. Raises InvalidArgument for an invalid id and for an id in use."""
         if not session_id or session_id in self._open:
             await stream.close()
-            raise InvalidArgument("a session needs an id of its own")
+            raise InvalidArgument("a session needs a unique ID")
         connection = Connection(stream)
         try:
             await connection.begin()

@@ -49,7 +49,7 @@ class DockerPaths:
         if source not in SOCKETS:
             return self._own(source)
         if self._socket is None:
-            raise InvalidArgument(f"bind of {source}: no engine answers there, and this one has no unix socket")
+            raise InvalidArgument(f"bind of {source}: no engine listens there, and this one has no unix socket")
         await self.opened()
         return self._socket
 
@@ -60,7 +60,7 @@ class DockerPaths:
                 while self._socket is not None and not _answers(self._socket):
                     await asyncio.sleep(0.1)
                 return
-        raise InvalidArgument(f"the API does not answer on {self._socket}, which the container has to get")
+        raise InvalidArgument(f"the API does not respond on {self._socket}, which the container has to get")
 
 
 def of_dockerd(source: str) -> bool:

@@ -131,7 +131,9 @@ class Plugin:
             ):
                 raw = await _read(response)
         except TimeoutError:
-            raise Internal(f"plugin {self.name} at {self._address}: no answer to {method} in {timeout_s:g} s") from None
+            raise Internal(
+                f"plugin {self.name} at {self._address}: no response to {method} within {timeout_s:g} s"
+            ) from None
         except (aiohttp.ClientError, OSError) as error:
             kind = PluginUnreachable if isinstance(error, aiohttp.ClientConnectorError) else Internal
             raise kind(f"error looking up {self.kind.words} {self.name}: {self._address}: {error}") from None
@@ -159,7 +161,7 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
     async for chunk in response.content.iter_chunked(1 << 16):
         data += chunk
         if len(data) > RESPONSE_BYTES_MAX:
-            raise aiohttp.ClientPayloadError(f"an answer of more than {RESPONSE_BYTES_MAX} bytes")
+            raise aiohttp.ClientPayloadError(f"a response of more than {RESPONSE_BYTES_MAX} bytes")
     return bytes(data)
 
 

@@ -349,7 +349,7 @@ class Plugins:
             try:
                 await instance.begin(timeout_s or LISTEN_S)
             except (ShoalError, OSError) as error:
-                raise Internal(f"plugin {record.full_name} can't be started: {error}") from error
+                raise Internal(f"failed to start plugin {record.full_name}: {error}") from error
             try:
                 await self._save(replace(record, enabled=True, upgraded=False))
             except BaseException:

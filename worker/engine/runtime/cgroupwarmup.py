@@ -43,7 +43,7 @@ class CgroupWarmup:
             await self._pool.run(self._keep, self._file)
         except OSError as error:
             # The kernel or a surrounding container refuses: processes are created as before, a little later.
-            log.info("cgroup moves can't be paid for ahead file=%s error=%s", self._file, error)
+            log.info("cgroup warm-up is unavailable file=%s error=%s", self._file, error)
             self._file = None
         finally:
             self._running = False

@@ -48,7 +48,7 @@ class ZygoteLink:
                             break
                         except (OSError, ConnectionError) as error:
                             if attempt == 2:
-                                raise Internal(f"the zygote does not answer: {error}") from error
+                                raise Internal(f"the zygote does not respond: {error}") from error
                             log.warning("zygote is gone, starting another error=%s", error)
                             await self._stop()
             except BaseException:

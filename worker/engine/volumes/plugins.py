@@ -52,7 +52,9 @@ class VolumeDriver:
         response = await self._call("Mount", {"Name": volume, "ID": holder}, ACT_S)
         path = Path(response.mountpoint or "")
         if not path.is_absolute():
-            raise Internal(f"VolumeDriver.Mount: the answer of plugin {self.name} has no path: {response.mountpoint!r}")
+            raise Internal(
+                f"VolumeDriver.Mount: the response of plugin {self.name} has no path: {response.mountpoint!r}"
+            )
         return Path(self._plugin.on_host(str(path)))
 
     async def unmount(self, volume: str, holder: str) -> None:

@@ -177,7 +177,7 @@ class LayerBuilder:
                     if image is not None:
                         return image
             except ShoalError as error:
-                self.job.client.warn(f"a step of a cache can't be used: {error.message}")
+                self.job.client.warn(f"failed to use a cached step: {error.message}")
         return None
 
     def _new_image(self, command: list[str], container_config: Config) -> NewImage:

@@ -80,7 +80,7 @@ def check_index(exporters: Sequence[Exporter], what: str) -> None:
     for exporter in exporters:
         attributes = exporter.attributes
         if exporter.type == "docker":
-            raise NotSupported(f"output type=docker has no room for {what}: use type=oci")
+            raise NotSupported(f"output type=docker does not support {what}: use type=oci")
         if attributes.get("oci-mediatypes", "true").lower() not in ("true", "1"):
             raise NotSupported(f"output oci-mediatypes=false is not offered for {what}")
 

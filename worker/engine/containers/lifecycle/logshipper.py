@@ -213,4 +213,4 @@ def _save(path: Path, cursor: Cursor | None) -> None:
         temporary.write_bytes(msgspec.json.encode(cursor))
         temporary.rename(path)
     except OSError as error:
-        log.warning("how far a log was sent can't be kept, lines may be sent twice file=%s error=%s", path, error)
+        log.warning("failed to save the log offset, lines may be sent twice file=%s error=%s", path, error)

@@ -270,7 +270,7 @@ class Restorer:
             try:
                 await self._runs.start(container)
             except ShoalError as error:
-                log.warning("container can't be started container=%s error=%s", container.id[:12], error.message)
+                log.warning("failed to start container container=%s error=%s", container.id[:12], error.message)
 
 
 def _missing_directories(layout: Layout, container_ids: list[str]) -> dict[str, Path]:

@@ -61,7 +61,7 @@ class Firewalls:
         except Internal as error:
             failure = error.message
         if failure and failure != self._failures.get(name):
-            log.warning("no way through another program's firewall firewall='%s' error=%s", name, failure)
+            log.warning("failed to add a rule to another program's firewall firewall='%s' error=%s", name, failure)
         self._failures[name] = failure
         return result
 
@@ -122,7 +122,7 @@ def _states() -> dict[ForeignChain, bytes]:
     try:
         return {foreign_chain: legacy.state(foreign_chain) for foreign_chain in _older()}
     except OSError as error:
-        log.debug("a firewall can't be watched error=%s", error)
+        log.debug("failed to watch a firewall error=%s", error)
         return {}
 
 

@@ -113,7 +113,7 @@ class DataPlane:
                 log.warning("data plane repaired what='%s: %s'", name, wrong)
                 report = replace(report, repairs=(*report.repairs, f"{name}: {wrong}"))
         for failure in report.failures:
-            log.error("data plane not repaired what=%r", failure)
+            log.error("failed to repair the data plane what=%r", failure)
         self._behind = bool(report.failures)
         if not self._behind:
             self._overlays.acknowledge()
@@ -141,5 +141,5 @@ class DataPlane:
                 else:
                     await self.check(full=False)
             except (ShoalError, OSError) as error:
-                log.error("data plane not checked error=%s", error)
+                log.error("failed to check the data plane error=%s", error)
                 self._behind = True

@@ -127,7 +127,7 @@ class Ingress:
                 failure = error
                 self._host.written = self._sandbox.written = False
             if failure is not None:
-                log.error("routing mesh not written error=%s", failure)
+                log.error("failed to update the routing mesh error=%s", failure)
             return failure is None
 
     async def _write(self) -> Exception | None:

@@ -219,7 +219,7 @@ class Overlays:
         try:
             await work
         except (ShoalError, OSError) as error:
-            log.error("data plane not written what=%r error=%s", what, error)
+            log.error("failed to update the data plane what=%r error=%s", what, error)
             return False
         return True
 

@@ -79,7 +79,7 @@ class PortProxy:
                 self._ports.take_up(*held(known), listener)
                 self._found.add(known)
         except ShoalError as error:
-            log.error("relay of published ports not found again error=%s", error)
+            log.error("failed to reconnect to the port proxy error=%s", error)
         self._owner.spawn(self._follow(), name="follow")
 
     async def begin(self, published: Iterable[PublishedPort]) -> None:
@@ -120,7 +120,7 @@ class PortProxy:
             try:
                 await self._proxy_client.drop(gone)
             except ShoalError as error:
-                log.error("relay keeps published ports error=%s", error)
+                log.error("failed to remove ports from the port proxy error=%s", error)
         self._changed.set()
 
     async def _follow(self) -> None:

@@ -246,11 +246,11 @@ class ProxyClient:
             stdin=asyncio.subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/",
         )  # fmt: skip
         if await process.wait():
-            raise Internal(f"the relay did not start: {_trace(path)}")
+            raise Internal(f"failed to start the proxy: {_trace(path)}")
         link = await self._connect(path)
         if link is None:
-            raise Internal("the relay ended at once")
-        log.info("relay started pid=%d", link.pid)
+            raise Internal("the proxy exited immediately")
+        log.info("proxy started pid=%d", link.pid)
         self._current = link
         return link
 
@@ -263,7 +263,7 @@ class ProxyClient:
             path.unlink(missing_ok=True)
             return None
         except OSError as error:
-            raise Internal(f"relay {path.name}: {error}") from error
+            raise Internal(f"proxy {path.name}: {error}") from error
         self._links[path] = link
         asyncio.get_running_loop().add_reader(link.pidfd, self._noticed, link)
         await self._talk(link, link.hello)
@@ -279,7 +279,7 @@ class ProxyClient:
                 pidfd_send_signal(link.pidfd, signal.SIGKILL)
             self._silent.add(link.path)
             self._forget(link)
-            raise Internal(f"relay with pid {link.pid}: {error}") from error
+            raise Internal(f"proxy with pid {link.pid}: {error}") from error
         self._silent.discard(link.path)
         return result
 
@@ -287,7 +287,7 @@ class ProxyClient:
         """The proxy's process has ended."""
         self._forget(link)
         if not link.retired:
-            log.error("relay ended, with its connections pid=%d why=%r", link.pid, _trace(link.path))
+            log.error("proxy exited, its connections are closed pid=%d why=%r", link.pid, _trace(link.path))
         link.path.unlink(missing_ok=True)
         self._ended()
 
