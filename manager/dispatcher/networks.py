@@ -347,14 +347,17 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
 
 def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
     found: list[OverlayTask] = []
-    nodes = {task.id: node for task in tasks if (node := view.get(Node, task.node_id)) is not None}
-    up = {task_id for task_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
-    replaced = {task.slot for task in tasks if task.slot and task.id in up and _serving(task)}
+    nodes = {each: node for each in {task.node_id for task in tasks} if (node := view.get(Node, each)) is not None}
+    addresses = {node_id: underlay(node) for node_id, node in nodes.items()}
+    up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
+    serving = {task.id for task in tasks if task.node_id in up and _serving(task)}
+    replaced = {task.slot for task in tasks if task.slot and task.id in serving}
     for task in tasks:
-        node = nodes.get(task.id)
+        node = nodes.get(task.node_id)
         if node is None:
             continue
         awaits_replacement = not gone and task.slot not in replaced and _runs_on_lost_node(task, node)
+        starting = task.id not in serving and task.node_id in up and task.desired_state <= TaskState.RUNNING
         for attachment in task.networks:
             if attachment.network_id == network_id and attachment.addresses:
                 found.append(
@@ -362,9 +365,9 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
                         id=task.id,
                         name=task.name,
                         address=attachment.addresses[0].partition("/")[0],
-                        node=underlay(node),
-                        serving=task.id in up and _serving(task),
-                        pending=task.id in up and task.desired_state <= TaskState.RUNNING and not _serving(task),
+                        node=addresses[task.node_id],
+                        serving=task.id in serving,
+                        pending=starting,
                         node_down=awaits_replacement,
                         container_id=task.status.container_id,
                         address6=_sixth(attachment.addresses[1:]),

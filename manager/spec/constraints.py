@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from ipaddress import ip_address, ip_network
 
 import msgspec
@@ -32,6 +33,7 @@ def parse(expressions: Iterable[str]) -> list[Constraint]:
     return [_parse_one(expression) for expression in expressions]
 
 
+@lru_cache(maxsize=1024)
 def _parse_one(expression: str) -> Constraint:
     for operator in ("!=", "=="):
         if operator not in expression:

@@ -279,6 +279,7 @@ def _adjust(table: _Table, step: _Step, connections: contextlib.ExitStack) -> No
 
 def _forget_flows(step: _Step) -> None:
     for change in step.changes:
-        forget_backends(change.left)
-        forget_ended(change.ended)
-        forget_unanswered(change.dead)
+        if change.left or change.ended or change.dead:
+            forget_backends(change.left)
+            forget_ended(change.ended)
+            forget_unanswered(change.dead)
