@@ -476,7 +476,7 @@ class TestPlatforms:
         for asked, kind, told in (
             ("linux/arm/v5", NotFound, "no matching manifest for linux/arm/v5 in the manifest list entries"),
             ("linux/s390x", NotFound, "no matching manifest for linux/s390x"),
-            ("windows/amd64", InvalidArgument, "operating system windows is not supported"),
+            ("windows/amd64", InvalidArgument, "operating system is not supported: windows"),
             ("foo", InvalidArgument, "unknown operating system or architecture"),
         ):
             with pytest.raises(kind, match=told):
