@@ -253,7 +253,7 @@ def test_what_can_be_set(docker: Docker) -> None:
     [
         ({"Interface": {"Types": ["docker.networkdriver/1.0"], "Socket": "n.sock"}}, 501, "docker.networkdriver/1.0"),
         ({"Network": {"Type": "bridge"}}, 501, "network type 'bridge'"),
-        ({"Entrypoint": ["/none"]}, 500, "can't be started"),
+        ({"Entrypoint": ["/none"]}, 500, "failed to start plugin"),
         ({"Mounts": [{"Destination": "/x", "Type": "bind", "Settable": ["source"], "Name": "m"}]}, 500, "mount 'm'"),
         ({"Linux": {"Devices": [{"Path": "/dev/none"}]}}, 500, "/dev/none"),
     ],
