@@ -150,10 +150,12 @@ def new_services(engine: Engine, largest: int) -> Figures:
             ports = [{"TargetPort": 80, "PublishedPort": FIRST_PORT + number}]
             return site.spec(f"web{number}", "httpd", "-f", host=host) | {"EndpointSpec": {"Ports": ports}}
 
-        count = 0
+        count = on_manager = 0
         for size in sizes(largest):
             while count < max(size - SAMPLE, 4):  # the first ones create the networks
-                host = site.hosts[count // 2 % 2]
+                # After the sample, each host has half of the tasks: a Linux bridge has at most 1,023 ports.
+                host = "m1" if 2 * on_manager < count + SAMPLE else "w1"
+                on_manager += 2 * (host == "m1")
                 with site.starts(host, 2):
                     site.create(web(count, host))
                     site.create(web(count + 1, host))
