@@ -173,6 +173,13 @@ def _add_pair(route: RouteSocket, plan: EndpointPlan, namespace: Path) -> None:
         route.add_veth(
             plan.link, peer=plan.interface, peer_mac=plan.mac, peer_netns=descriptor, master=bridge, mtu=plan.mtu
         )
+    except OSError as error:
+        if error.errno != errno.EXFULL:
+            raise
+        raise Internal(
+            f"failed to set up container networking: bridge {plan.bridge} has reached the kernel's limit of 1,023 "
+            "ports; run the container on another host"
+        ) from None
     finally:
         os.close(descriptor)
 
