@@ -156,12 +156,15 @@ def test_containers_of_the_last_release_are_adopted(vm: VirtualMachine, tmp_path
     vm.run("mkdir /opt/old; tar -x -C /opt/old", stdin=tree)
     start = f"ExecStart=\nExecStart=/usr/bin/python3 -c '{START}'\nEnvironment=PYTHONPATH=/opt/old:/usr/lib/shoal"
     vm.write("/run/systemd/system/shoald.service.d/old.conf", f"[Service]\n{start}\n")
-    vm.run("systemctl daemon-reload")
-    restart(vm)
-    container = vm.api.run(host=LIMITS)
-    assert cgroup(vm, container) == f"/shoal/{container}"
-    vm.run("rm -r /run/systemd/system/shoald.service.d; systemctl daemon-reload")
-    restart(vm)
+    try:
+        vm.run("systemctl daemon-reload")
+        restart(vm)
+        old = vm.api.at("1.51")
+        container = old.run(host=LIMITS)
+        assert vm.run(f"cut -d: -f3 /proc/{old.inspect(container)['State']['Pid']}/cgroup") == f"/shoal/{container}"
+    finally:  # or the later tests run the old release
+        vm.run("rm -r /run/systemd/system/shoald.service.d; systemctl daemon-reload")
+        restart(vm)
     assert limits(vm, container) == LIMIT_FILES
     assert vm.api.ok("GET", f"/containers/{container}/stats", stream=0)["memory_stats"]["limit"] == 64 * MIB
     vm.api.ok("POST", f"/containers/{container}/restart", t=0)
