@@ -8,22 +8,18 @@ an older version later is not moved again. Runs on the leader; the store shows w
 from __future__ import annotations
 
 import logging
-import re
 
 import msgspec
 
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
-from manager.labels import revisions
+from manager.labels import follow, revisions
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.store.view import View
 
 log = logging.getLogger(__name__)
-
-_VERSION = re.compile(r"(?:[._-]v?\d+)+$")
 
 
 class ConfigRollout:
@@ -47,7 +43,7 @@ def _step(batch: Batch) -> str:
         for dependency in batch.view.dependencies(kind):
             if FOLLOW not in dependency.spec.labels or dependency.followed:
                 continue
-            older = earlier(batch.view, kind, dependency)
+            older = {each.id for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)}
             for service in batch.view.all(Service):
                 spec = moved(service, kind, older, dependency)
                 if spec is not service.spec:
@@ -57,24 +53,6 @@ def _step(batch: Batch) -> str:
             batch.put(msgspec.structs.replace(dependency, followed=True))
             return f"{kind}={dependency.spec.name} done"
     return ""
-
-
-def stem(name: str) -> str:
-    """A name without its version: `app` of `app.2`, `app-v3` and `app_2026-12-18`."""
-    return _VERSION.sub("", name)
-
-
-def earlier(view: View, kind: Kind, dependency: Secret | Config) -> set[str]:
-    """The ids of a new version's predecessors: the secret or config named in its label, or all older versions of its
-    name."""
-    named = dependency.spec.labels[FOLLOW]
-    return {
-        other.id
-        for other in view.dependencies(kind)
-        if other.id != dependency.id
-        and other.meta.created_at < dependency.meta.created_at
-        and (other.spec.name == named if named != "true" else stem(other.spec.name) == stem(dependency.spec.name))
-    }
 
 
 def moved(service: Service, kind: Kind, older: set[str], dependency: Secret | Config) -> ServiceSpec:

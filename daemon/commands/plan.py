@@ -113,7 +113,7 @@ def compared(before: ServiceSpec, after: ServiceSpec, effect: str) -> Iterator[s
     elif effect:
         yield f"service {after.name} would not change, but {effect}"
     for name in changed:
-        yield f"    {name}: {_shown(old.get(name))} -> {_shown(new.get(name))}"
+        yield f"    {name}: {_change(old.get(name), new.get(name))}"
 
 
 def flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
@@ -131,6 +131,10 @@ def flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     return found
 
 
-def _shown(value: Any) -> str:
-    text = "nothing" if value is None else json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "…"
+def _change(old: Any, new: Any) -> str:
+    """Long values are shortened to the part where they begin to differ."""
+    texts = ["nothing" if value is None else json.dumps(value, ensure_ascii=False) for value in (old, new)]
+    same = next((at for at, (one, other) in enumerate(zip(*texts, strict=False)) if one != other), 0)
+    start = max(same - SHOWN_MAX // 5, 0) if max(map(len, texts)) > SHOWN_MAX else 0
+    end = start + SHOWN_MAX
+    return " -> ".join("…" * bool(start) + text[start:end] + "…" * (len(text) > end) for text in texts)

@@ -30,7 +30,7 @@ from manager.controlapi.lookup import Filters, find_node, find_service, find_tas
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
-from manager.labels import revisions
+from manager.labels import follow, revisions
 from manager.labels.canary import PROMOTE
 from manager.labels.validate import needed, warnings
 from manager.store.store import Store
@@ -225,7 +225,7 @@ class Control:
 
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
-        return warnings(spec)
+        return [*warnings(spec), *follow.warnings(self._store.view(), spec)]
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""

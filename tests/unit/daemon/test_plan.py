@@ -29,6 +29,8 @@ def test_an_update_is_reported_field_by_field() -> None:
 
 def test_long_values_are_cut() -> None:
     assert "…" in list(compared(a_spec(), a_spec("A=" + "x" * 500), ""))[1]
+    same = "A=" + "x" * 500
+    assert list(compared(a_spec(same, "B=1"), a_spec(same, "B=2"), ""))[1].endswith('xx", "B=2"]')
 
 
 def test_a_refusal_names_its_object() -> None:

@@ -8,8 +8,9 @@ from api.types.objects import Service
 from api.types.secret import Config, DependencySpec
 from api.types.swarm import ConfigReference, ContainerSpec, FileTarget, ServiceSpec, TaskSpec
 from base.supervise import TaskOwner
-from manager.configrollout import ConfigRollout, stem
+from manager.configrollout import ConfigRollout
 from manager.labels.definitions import FOLLOW
+from manager.labels.follow import stem, warnings
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store
@@ -73,6 +74,15 @@ async def test_services_go_over_to_a_new_version_once() -> None:
     await put(store, a_config("fresh", "other.1"))
     await settle(store)
     assert used(store, "db") == [("fresh", "/etc/other.1")]
+
+
+async def test_a_spec_with_a_replaced_version_gets_a_warning() -> None:
+    store, _ = new_store()
+    for config in (a_config("app"), a_config("app.2", "true"), a_config("app.3", "true"), a_config("app.4")):
+        await put(store, config)
+    (warning,) = warnings(store.view(), a_service("web", "app").spec)
+    assert "uses config app, although app.3 has replaced it" in warning
+    assert list(warnings(store.view(), a_service("web", "app.3").spec)) == []
 
 
 @pytest.mark.parametrize(

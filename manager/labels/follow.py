@@ -1,0 +1,44 @@
+"""The label `shoal.follow`: which secrets and configs are versions of each other. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from api.types.secret import Config, Kind, Secret
+from api.types.swarm import ServiceSpec
+from manager.labels.definitions import FOLLOW
+from manager.store.view import View
+
+_VERSION = re.compile(r"(?:[._-]v?\d+)+$")
+
+
+def stem(name: str) -> str:
+    """A name without its version: `app` of `app.2`, `app-v3` and `app_2026-12-18`."""
+    return _VERSION.sub("", name)
+
+
+def replaces(new: Secret | Config, old: Secret | Config) -> bool:
+    """Whether `old` is the one that the label of `new` names, or an older version of its name."""
+    named = new.spec.labels.get(FOLLOW)
+    if named is None or old.meta.created_at >= new.meta.created_at:
+        return False
+    return old.spec.name == named if named != "true" else stem(old.spec.name) == stem(new.spec.name)
+
+
+def warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+    """About secrets and configs that have been rotated. A stack file that still names one undoes the rotation."""
+    container = spec.task_template.container_spec
+    used: dict[Kind, set[str]] = {
+        "secret": {each.secret_id for each in container.secrets},
+        "config": {each.config_id for each in container.configs},
+    }
+    for kind, ids in used.items():
+        stored = list(view.dependencies(kind)) if ids else []
+        for old in (each for each in stored if each.id in ids):
+            if newer := [each for each in stored if replaces(each, old)]:
+                name = max(newer, key=lambda each: each.meta.created_at).spec.name
+                yield (
+                    f"service {spec.name} now uses {kind} {old.spec.name}, although {name} has replaced it. "
+                    f"To use the new version, write name: {name} for this {kind} in the stack file"
+                )
