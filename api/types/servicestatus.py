@@ -18,6 +18,8 @@ class RolloutReport(Api, kw_only=True):
     started_at: str
     updated_tasks: int
     """Running tasks with the current spec."""
+    last_failure: str = ""
+    """After a rollback or a pause: the error of the service's last failed task."""
 
 
 class CanaryReport(Api, kw_only=True):

@@ -89,7 +89,7 @@ def _url_cell(report: ServiceReport) -> str:
     return f"{first} (+{len(others)})" if others else first
 
 
-def _waiting_cell(report: ServiceReport) -> str:
+def _note_cell(report: ServiceReport) -> str:
     reasons = [f"{_LEAVES.get(each.cause, each.cause)}: {each.reason}" for each in report.leaving]
     reasons += [each.reason for each in report.waiting] + [each.what for each in report.problems]
     text = reasons[0] if reasons else ""
@@ -106,7 +106,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("HOME NODES", _homes_cell),
     ("SCALING", lambda report: f"{report.scaling.min}-{report.scaling.max}" if report.scaling else ""),
     ("URL", _url_cell),
-    ("WAITING", _waiting_cell),
+    ("NOTE", _note_cell),
 )
 
 
@@ -130,6 +130,8 @@ def _rollout(report: ServiceReport) -> Iterator[str]:
     if (rollout := report.rollout) is not None:
         yield f"{rollout.state}, started {_time(rollout.started_at)}; up-to-date tasks: {rollout.updated_tasks}"
         yield rollout.message
+        if rollout.last_failure:
+            yield f"last failure: {rollout.last_failure}"
 
 
 def _canary(report: ServiceReport) -> Iterator[str]:
@@ -203,7 +205,7 @@ def _task(each: WaitReport) -> str:
 
 def _waiting(report: ServiceReport) -> Iterator[str]:
     for each in report.waiting:
-        yield f"{_task(each)}, since {_time(each.since)}: {each.reason}" + (f". {each.hint}" if each.hint else "")
+        yield f"{_task(each)}, since {_time(each.since)}: {each.reason}" + (f". Hint: {each.hint}" if each.hint else "")
 
 
 def _leaving(report: ServiceReport) -> Iterator[str]:
@@ -214,7 +216,7 @@ def _leaving(report: ServiceReport) -> Iterator[str]:
 
 def _problems(report: ServiceReport) -> Iterator[str]:
     for each in report.problems:
-        yield each.what + (f". {each.hint}" if each.hint else "")
+        yield each.what + (f". Hint: {each.hint}" if each.hint else "")
 
 
 SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] = (

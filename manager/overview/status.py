@@ -29,6 +29,7 @@ from manager.cron import schedule as cron
 from manager.labels import canary, homes, revisions
 from manager.labels.definitions import VOLUMES
 from manager.overview.problems import of_service
+from manager.spec import updatestatus
 from manager.store.view import View
 
 
@@ -77,7 +78,14 @@ def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
         message=status.message,
         started_at=_time(status.started_at),
         updated_tasks=_updated(service, tasks),
+        last_failure="" if status.state in (updatestatus.UPDATING, updatestatus.COMPLETED) else _last_failure(tasks),
     )
+
+
+def _last_failure(tasks: Sequence[Task]) -> str:
+    failed = [task for task in tasks if task.status.state in (TaskState.FAILED, TaskState.REJECTED)]
+    last = max(failed, key=lambda task: task.status.timestamp, default=None)
+    return f"task {last.id}: {last.status.err}" if last is not None else ""
 
 
 def _canary(service: Service, tasks: Sequence[Task]) -> CanaryReport | None:

@@ -129,6 +129,31 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.thorough
+def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stack) -> None:
+    def secret() -> str:
+        names = "{{range .Spec.TaskTemplate.ContainerSpec.Secrets}}{{.SecretName}}{{end}}"
+        return stack.docker.ok("service", "inspect", "-f", names, "s_web").strip()
+
+    (password := stack.file.with_name("password")).write_text("one")
+    web = {**SLEEPER, "secrets": ["key"], "deploy": {"update_config": {"failure_action": "rollback", "monitor": "3s"}}}
+    secrets = {"key": {"file": str(password)}}
+    stack.write({"web": web}, secrets=secrets)
+    stack.deploy()
+    stack.docker.ok("secret", "create", "-l", "shoal.follow=true", "s_key.2", str(password))
+    until(lambda: secret() == "s_key.2", timeout_s=40, what="the rotation")
+    until(lambda: "completed" in stack.shoald("status", "s_web").stdout, timeout_s=40, what="the update")
+    assert '"SecretName": "s_key.2"' in stack.plan().stdout
+
+    stack.write({"web": {**web, "command": ["sh", "-c", "exit 3"]}}, secrets=secrets)
+    deployed = stack.docker.run("stack", "deploy", "--detach", "-c", str(stack.file), "s")
+    assert "uses secret s_key, although s_key.2 has replaced it" in deployed.err
+    until(lambda: "rollback_completed" in stack.shoald("status", "s_web").stdout, timeout_s=60, what="the rollback")
+    assert "task: non-zero exit (3)" in stack.shoald("status", "s_web").stdout
+    stack.docker.ok("service", "rm", "s_web")
+    stack.docker.ok("secret", "rm", "s_key.2")
+
+
 def test_a_drain_of_a_single_replica_with_start_first_fails_no_request(swarm_lab: Lab) -> None:
     today, address = Today(swarm_lab.socket("m1")), swarm_lab.host("m1").address
     script = "sleep 2; echo here >/index.html; exec httpd -f -h /"
