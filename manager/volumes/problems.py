@@ -32,11 +32,13 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         return
     name = service.spec.name
     found = list(_backups(view, service, now))
-    for each in view.all(VolumeSet):
-        if any(member.service == name for member in each.members):
-            found += [*_transfer(view, each), *_standby(view, each, name, now), *_old_copies(view, each)]
-    for what, why, hint in found:
-        yield Problem(about="volumes", kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
+    sets = [each for each in view.all(VolumeSet) if any(member.service == name for member in each.members)]
+    for each in sets:
+        found += [*_transfer(view, each), *_standby(view, each, name, now), *_old_copies(view, each)]
+    reminders = [reminder for each in sets for reminder in _replaced_copies(view, each)]
+    for about, texts in (("volumes", found), ("disk", reminders)):  # for the doctor, `disk` is only a warning
+        for what, why, hint in texts:
+            yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
 
 def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str, str]]:
@@ -89,12 +91,19 @@ def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Itera
 
 def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
     for old in volume_set.old_copies:
-        node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
         if old.error:
-            yield f"Node {node} cannot put away an old copy of {', '.join(old.volumes)}", old.error, "remove the cause"
-        elif old.kind is OldCopyKind.REPLACED and old.set_aside:
+            what = (
+                f"Node {node_name(view, old.node_id)} cannot rename or remove an old copy of {', '.join(old.volumes)}"
+            )
+            yield what, old.error, "remove the cause"
+
+
+def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+    for old in volume_set.old_copies:
+        if old.kind is OldCopyKind.REPLACED and old.set_aside and not old.error:
+            node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
             yield (
                 f"Node {node} keeps the data that a failover or restore replaced",
                 "it may have writes that the current copy lacks",
-                f"take what you need from it, then run on {node}: docker volume rm {' '.join(names)}",
+                f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}",
             )
