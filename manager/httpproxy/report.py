@@ -147,15 +147,21 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
             "valid": f"The certificate of {host} expires on {report.not_after[:10]}, and was not renewed",
         }[report.state]
         about = "certificates" if report.state == "valid" else "http"
-        hint = _hint(config, labels, host)
+        hint = _hint(config, labels, host, report.error)
         yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=report.error, hint=hint)
 
 
-def _hint(config: HttpConfig, labels: HttpLabels, host: str) -> str:
+def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
     if labels.secret:
         return f"create a secret with a new certificate, and name it in the label {TLS}"
     if labels.tls == INTERNAL:
         return "the leader renews it: check that the swarm has one"
     if not config.acme.terms_accepted:
         return f"choose a CA with {_SET_DIRECTORY}, or set the label {TLS}={INTERNAL}"
-    return f"the CA must reach a node at http://{host}. The order is repeated; shoald http renew {host} does it now"
+    if not error.startswith(f"cannot reach {config.acme.directory}"):
+        fix = f"the CA must reach a node at http://{host}"
+    elif "certificate verify failed" in error:
+        fix = "for a private CA, give the root certificate of its server with shoald http set --acme-ca-file FILE"
+    else:
+        fix = "every manager must reach the CA: check its address, DNS and firewalls"
+    return f"{fix}. The order is retried; shoald http renew {host} retries it now"

@@ -114,6 +114,8 @@ async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.Monk
             await settings.update(ops.UpdateHttpSettings(change=change))
             untrusted = await stored(store, lambda each: each and each.order.failures == 1)
             assert "certificate verify failed" in untrusted.order.error
+            (problem,) = service_problems(store.view(), store.view().get(Service, "web"), 0)
+            assert "--acme-ca-file" in problem.hint
             await settings.update(ops.UpdateHttpSettings(change=HttpSettingsChange(acme_ca_certificate=ca.decode())))
             limited = await stored(store, lambda each: each.order.failures == 2)
             assert problems(store, 0) == [("http", "rateLimited: too many requests")]
