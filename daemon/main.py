@@ -112,11 +112,14 @@ def _use_proxies(config: daemon_config.Config) -> None:
 
 
 def _help() -> int:
-    """The daemon's flags, and the other commands."""
+    """The commands, and then the long list of the daemon's flags."""
+    commands = [f"  {name:<14}{command.help}" for name, command in COMMANDS.items()]
+    _print(
+        "\n".join(["commands (see shoald COMMAND --help):", *commands, "\nWithout a command, it runs the daemon.\n"])
+    )
     with contextlib.suppress(SystemExit):
         daemon_config.load(["--help"])
-    commands = [f"  {name:<14}{command.help}" for name, command in COMMANDS.items()]
-    _print("\n".join(["\ncommands (see shoald COMMAND --help):", *commands]))
+    _print("")  # flushes the flags, which argparse has only buffered
     return 0
 
 

@@ -14,8 +14,8 @@ from daemon.main import COMMANDS, main
 def test_help_names_the_flags_and_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--help"]) == 0
     told = capsys.readouterr().out
-    assert "--data-root" in told
-    assert all(f"\n  {name} " in told for name in COMMANDS)
+    commands = told[: told.index("--data-root")]
+    assert all(f"\n  {name} " in commands for name in COMMANDS)
 
 
 @pytest.mark.parametrize("name", sorted(COMMANDS))
