@@ -13,7 +13,7 @@ import msgspec
 from api.errors import InvalidArgument
 from api.types.container import DEFAULT_SHM_BYTES, HostConfig, Resources
 from api.types.endpoint import PortBinding
-from base.text import whole
+from base.text import size, whole
 from worker.engine.containers.config.binds import check_destination, check_path
 from worker.engine.containers.config.config import as_list, check_console_size, parse_port
 from worker.engine.containers.config.defaults import Defaults
@@ -26,6 +26,8 @@ from worker.engine.runtime.spec import parse_device_rule
 NO_KERNEL_MEMORY = "Your kernel does not support kernel memory limit capabilities. Limitation discarded."
 MEMORY_BYTES_MIN = 6 * 1024 * 1024
 """Less does not start a process reliably; dockerd's floor."""
+STORAGE_BYTES_MIN = 1024 * 1024
+"""The overlay needs some blocks for itself."""
 CPU_PERIOD_US = (1000, 1_000_000)
 INT64_MAX = (1 << 63) - 1
 """Clients can't read a larger number."""
@@ -92,13 +94,26 @@ def normalise(
     return changed, warnings
 
 
-def check_options(host: HostConfig) -> None:
-    """Options of security and storage. Raises InvalidArgument."""
+def check_options(host: HostConfig, *, quotas: bool = False) -> None:
+    """Options of security and storage. `quotas`: the data root has project quotas. Raises InvalidArgument."""
     check_security(host.security_opt or [])
     for name in host.storage_opt or {}:
         if name.lower() != "size":
             raise InvalidArgument(f"Unknown option {name}")
-        raise InvalidArgument("--storage-opt is supported only for overlay over xfs with 'pquota' mount option")
+        if not quotas:
+            raise InvalidArgument("--storage-opt is supported only for overlay over xfs with 'pquota' mount option")
+    storage_size(host)
+
+
+def storage_size(host: HostConfig) -> int:
+    """The limit of the writable layer in bytes; 0 for none. Raises InvalidArgument."""
+    text = next((value for name, value in (host.storage_opt or {}).items() if name.lower() == "size"), "0")
+    found = size(text)
+    if found is None:
+        raise InvalidArgument(f"invalid size: {text!r:.60}")
+    if 0 < found < STORAGE_BYTES_MIN:
+        raise InvalidArgument(f"--storage-opt size must be at least 1MiB, or 0 for no limit: {text}")
+    return found
 
 
 def check_isolation(host: HostConfig) -> None:

@@ -26,6 +26,7 @@ from worker.engine.containers.config.hostconfig import (
     check_realtime,
     normalise,
     precheck,
+    storage_size,
     throttled,
 )
 from worker.engine.containers.config.links import check_links, check_target, on_default_bridge, parse_link
@@ -139,7 +140,7 @@ class Creator:
         self, record: ContainerRecord, image: ImageView, options: CreateOptions, warnings: list[str]
     ) -> CreateResponse:
         deps, host, config = self._deps, record.host_config, record.config
-        check_options(host)
+        check_options(host, quotas=bool(host.storage_opt) and await self._rootfs.has_quotas())
         mount_requests = self._requested_mounts(record, options)
         if check_links(host) and on_default_bridge(host):  # on other networks the embedded DNS finds the name later
             host = msgspec.structs.replace(host, links=[self._linked(link) for link in host.links or ()])
@@ -161,7 +162,7 @@ class Creator:
             if volumes or config.working_dir not in ("", "/"):
                 await deps.disk.run(check_directories, [*image.layers, deps.layout.init], config.working_dir, volumes)
             undo.push_async_callback(self._rootfs.remove, record.id)
-            await self._rootfs.create(record.id)
+            await self._rootfs.create(record.id, storage_size(host))
             undo.push_async_callback(deps.images.release, record.image_id, record.id)
             await deps.images.hold(record.image_id, record.id, fleeting=record.fleeting)
             deps.networks.expect(network_request(deps, record, checking=True))

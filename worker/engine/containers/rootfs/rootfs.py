@@ -26,11 +26,11 @@ from base.locks import KeyedLocks
 from base.offload import Pool
 from base.supervise import TaskOwner, to_its_end
 from worker.engine.containers.deps import Layout
-from worker.engine.containers.rootfs import dockerlayout, initlayer
+from worker.engine.containers.rootfs import dockerlayout, initlayer, quota
 from worker.engine.database import mirror
 from worker.engine.files.tree import remove_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
-from worker.engine.syscalls import mounts
+from worker.engine.syscalls import mounts, projectquota
 
 DIRECTORY_MODE = 0o711
 """The container's root user passes through, and may be an unprivileged user of the host. The data root keeps all other
@@ -72,15 +72,24 @@ class Rootfs:
         except OSError as error:  # a full disk must not keep the daemon from starting
             log.warning("failed to create dockerd's paths for monitoring tools error=%s", error)
 
-    async def create(self, container_id: str) -> None:
-        """Make the directories of a new container."""
-        await self._disk.run(self._create, container_id)
+    async def has_quotas(self) -> bool:
+        """Whether the size of a writable layer can be limited."""
+        return await self._disk.run(projectquota.enforced, self._layout.containers)
 
-    def _create(self, container_id: str) -> None:
+    async def create(self, container_id: str, size: int = 0) -> None:
+        """Make the directories of a new container. `size`: the limit of its writable layer in bytes, or 0."""
+        await self._disk.run(self._create, container_id, size)
+
+    def _create(self, container_id: str, size: int) -> None:
         layout = self._layout
         os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `mirror.abandon`
         for path in (layout.upper(container_id), layout.work(container_id), layout.merged(container_id)):
             path.mkdir()
+        if size:
+            try:
+                quota.limit(layout.upper(container_id), layout.work(container_id), size)
+            except OSError as error:
+                raise Internal(f"cannot set the container's size limit: {error.strerror}") from error
         if self._docker_layout:
             dockerlayout.link_container(layout.directory(container_id))
 
@@ -111,7 +120,8 @@ class Rootfs:
         try:
             common = layout.init_of_steps if step else layout.init
             init = initlayer.over(layers, common, layout.directory(container_id) / "init", marked=not step)
-            remap.overlay([*layers, init], layout.upper(container_id), layout.work(container_id), target)
+            with quota.room_to_mount(layout.work(container_id)):
+                remap.overlay([*layers, init], layout.upper(container_id), layout.work(container_id), target)
         except OSError as error:
             raise Internal(f"error creating overlay mount to {target}: {error}") from error
         faultpoint.reach("root.mounted")
@@ -163,6 +173,7 @@ class Rootfs:
         _unmount_all(self._layout.merged(container_id))
         remove_tree(self._layout.bundle(container_id))
         faultpoint.reach("root.removing")
+        quota.release(self._layout.work(container_id))
         directory = self._layout.directory(container_id)
         try:
             remove_tree(directory)
