@@ -71,6 +71,11 @@ def address(lab: Lab, service: str, network: str) -> str:
     return found
 
 
+def vni_of(lab: Lab, network: str) -> int:
+    (shown,) = json.loads(Docker(lab.socket("m1")).ok("network", "inspect", network))
+    return int(shown["Options"][OPTION_VXLAN_IDS])
+
+
 def inside(lab: Lab, host: str) -> int:
     """The process of the host's one container."""
     docker = Docker(lab.socket(host))
@@ -109,11 +114,13 @@ def test_packets_between_nodes_are_encrypted(lab: Lab) -> None:
         ask(lab, "plain")
     assert wire.seen["clear"], "what travels in clear is seen"
     assert PORT in wire.seen["ports"]
+    assert vni_of(lab, "plain") in wire.seen["vnis"]
     with Wire(lab) as wire:
         ask(lab, "secret")
     assert wire.seen["clear"] == 0
     assert wire.seen["protocols"].get("50", 0) > 20
-    assert not {PORT, ENCRYPTED_PORT} & set(wire.seen["ports"])
+    assert ENCRYPTED_PORT not in wire.seen["ports"]
+    assert vni_of(lab, "secret") not in wire.seen["vnis"]  # the nodes probe each other on the plain network
     for host in ("m1", "w1"):
         assert check(lab, host)["Failures"] == []
 
@@ -149,9 +156,7 @@ def test_clear_packets_of_an_encrypted_network_are_dropped(lab: Lab) -> None:
     target = inside(lab, "w1")
     for network, port, taken in (("plain", PORT, True), ("secret", PORT, False), ("secret", ENCRYPTED_PORT, False)):
         marker = f"injected {network} {port}"
-        shown = json.loads(Docker(lab.socket("m1")).ok("network", "inspect", network))
-        vni = int(shown[0]["Options"][OPTION_VXLAN_IDS])
-        packet = vxlan(vni, address(lab, "web", network), marker)
+        packet = vxlan(vni_of(lab, network), address(lab, "web", network), marker)
         with Wire(lab, marker, "w1", target) as wire:
             send = "import socket, sys; s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); "
             send += "s.sendto(bytes.fromhex(sys.argv[1]), ('10.99.0.101', int(sys.argv[2])))"
