@@ -79,6 +79,7 @@ def smoke_test(python: Path, shoald: list[str], directory: Path) -> None:
         assert [line for line in log.splitlines() if LATE_IMPORT in line or "DeprecationWarning" in line] == []
 
 
+@pytest.mark.thorough
 def test_the_newest_python_of_conda_forge() -> None:
     python = conda("python=3.14") / "python"
     venv = CACHE / "locked"
