@@ -48,6 +48,20 @@ def test_a_service_has_devices_and_the_like(api: Api) -> None:
     api.ok("DELETE", "/services/options")
 
 
+def test_a_prune_keeps_the_container_of_a_task_that_is_about_to_start(api: Api) -> None:
+    template = {"ContainerSpec": {"Image": "busybox", "Args": ["false"]}, "RestartPolicy": {"Delay": 3600 * 10**9}}
+    api.ok("POST", "/services/create", {"Name": "delayed", "TaskTemplate": template})
+    found = [
+        until(lambda state=state: tasks(api, "delayed", state) or None, timeout_s=WAIT_S, what=f"a {state} task")[0]
+        for state in ("failed", "ready")
+    ]
+    exited, created = (task["Status"]["ContainerStatus"]["ContainerID"] for task in found)
+    deleted = api.ok("POST", "/containers/prune")["ContainersDeleted"]
+    assert (exited in deleted, created in deleted) == (True, False)
+    api.ok("DELETE", "/services/delayed")
+    until(lambda: api("GET", f"/containers/{created}/json").status == 404, timeout_s=WAIT_S, what="its removal")
+
+
 def test_an_overlay_without_ipv6_leaves_out_an_ipv6_subnet(api: Api) -> None:
     pools = [{"Subnet": "10.44.0.0/24"}, {"Subnet": "fd00:44::/64"}]
     created = api.ok("POST", "/networks/create", {"Name": "four", "Driver": "overlay", "IPAM": {"Config": pools}})

@@ -14,6 +14,7 @@ from api.types.endpoint import EndpointSettings
 from worker.engine.containers.states import Status
 from worker.engine.database.records import Damaged
 
+TASK_LABEL = "com.docker.swarm.task.id"
 BUILD_LABEL = "io.shoal.build"
 """Label of build containers: `temporary`, or `kept` for users who want to look at the container."""
 TABLE = "containers"
@@ -104,6 +105,11 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     def fleeting(self) -> bool:
         """A step of a build: the next start of the daemon removes the container in any case."""
         return (self.config.labels or {}).get(BUILD_LABEL) == "temporary"
+
+    @property
+    def is_prepared_task(self) -> bool:
+        """The container of a swarm task that has not tried to start it yet."""
+        return self.status is Status.CREATED and not self.error and TASK_LABEL in (self.config.labels or {})
 
     @property
     def traceless(self) -> bool:

@@ -38,6 +38,8 @@ class Pruner:
             record = container.record
             if container.live or record.hidden or not wanted.takes(record.created_ns, record.config.labels or {}):
                 continue
+            if record.is_prepared_task:  # its task would fail, and roll back an update
+                continue
             size, _ = await self._sizes.of(record)
             try:
                 await self._remover.remove(record.id)
