@@ -16,6 +16,8 @@ from api.types.mount import Mount
 from api.types.since import HIDDEN, TERSE, since, until
 
 DEFAULT_SHM_BYTES = 64 * 1024 * 1024
+TASK_ID_LABEL = "com.docker.swarm.task.id"
+"""The label of a swarm task's container."""
 
 
 class Empty(Api, kw_only=True):

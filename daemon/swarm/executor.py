@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 
 from api.errors import Conflict, NotFound
+from api.types.container import TASK_ID_LABEL
 from daemon.engine import Engine
 from worker.exec.adapter import EngineAdapter, Reach
-from worker.exec.containerconfig import TASK_ID_LABEL
 from worker.exec.images import ImageApi
 
 

@@ -25,6 +25,7 @@ from msgspec import UNSET
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified
 from api.types.container import (
+    TASK_ID_LABEL,
     ContainerInspect,
     ContainerState,
     ContainerSummary,
@@ -47,7 +48,7 @@ from worker.engine.containers.dockerpaths import of_dockerd
 from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
-from worker.exec.containerconfig import TASK_ID_LABEL, create_body, endpoints, named_volumes
+from worker.exec.containerconfig import create_body, endpoints, named_volumes
 from worker.exec.dependencies import DependencyStore, filled, target_path, used
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read

@@ -30,7 +30,6 @@ from base.clock import NS
 from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, INT64_MAX, MEMORY_BYTES_MIN
 
 LABEL = "com.docker.swarm."
-TASK_ID_LABEL = LABEL + "task.id"
 CPU_PERIOD_US = 100_000
 NANO_CPUS_MIN = 10_000_000
 

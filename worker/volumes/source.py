@@ -7,12 +7,12 @@ import time
 from collections.abc import Sequence
 
 from api.errors import Conflict, Forbidden, Internal, NotFound
+from api.types.container import TASK_ID_LABEL
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from base import faultpoint
 from base.clock import NS
 from worker.engine.volumes.model import VolumeRecord
-from worker.exec.containerconfig import TASK_ID_LABEL
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, rsync
 from worker.volumes.local import LocalVolumes, container_name

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from api.errors import NotFound, ShoalError
 from api.types.base import Api
+from api.types.container import TASK_ID_LABEL
 from daemon.commands.dockerimport import containerd, networks, overlay2
 from daemon.commands.dockerimport.boltfile import opened
 from daemon.commands.dockerimport.files import content, each_of, hex_digits, names_in
@@ -198,7 +199,7 @@ class DataRoot:
             return Skipped("container", called, "it was being removed")
         if host.get("AutoRemove"):
             return Skipped("container", called, "it is removed when it stops (--rm)")
-        if "com.docker.swarm.task.id" in (record.config.get("Labels") or {}):
+        if TASK_ID_LABEL in (record.config.get("Labels") or {}):
             return Skipped("container", called, "it is a swarm task")
         store = self._stores.get(record.driver)
         if store is None:

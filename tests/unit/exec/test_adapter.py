@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
+from api.types.container import TASK_ID_LABEL
 from worker.exec.adapter import EngineAdapter
-from worker.exec.containerconfig import TASK_ID_LABEL
 
 
 class Containers:

@@ -9,12 +9,11 @@ from typing import Any
 import msgspec
 
 from api.types.base import Record
-from api.types.container import ContainerConfig, HostConfig
+from api.types.container import TASK_ID_LABEL, ContainerConfig, HostConfig
 from api.types.endpoint import EndpointSettings
 from worker.engine.containers.states import Status
 from worker.engine.database.records import Damaged
 
-TASK_LABEL = "com.docker.swarm.task.id"
 BUILD_LABEL = "io.shoal.build"
 """Label of build containers: `temporary`, or `kept` for users who want to look at the container."""
 TABLE = "containers"
@@ -109,7 +108,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     @property
     def is_prepared_task(self) -> bool:
         """The container of a swarm task that has not tried to start it yet."""
-        return self.status is Status.CREATED and not self.error and TASK_LABEL in (self.config.labels or {})
+        return self.status is Status.CREATED and not self.error and TASK_ID_LABEL in (self.config.labels or {})
 
     @property
     def traceless(self) -> bool:

@@ -9,9 +9,9 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument
-from api.types.container import Port
+from api.types.container import TASK_ID_LABEL, Port
 from api.wire.filters import boolean_filter, invalid, matches_labels, matches_text
-from worker.engine.containers.model import TASK_LABEL, ContainerRecord
+from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import LIVE, Status
 
 STATUSES = tuple(status.value for status in Status)
@@ -121,7 +121,7 @@ def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
         case "isolation":
             return "default" in values
         case "is-task":
-            return (TASK_LABEL in labels) is boolean_filter({name: values}, name)
+            return (TASK_ID_LABEL in labels) is boolean_filter({name: values}, name)
     return True
 
 
