@@ -21,8 +21,11 @@ class Release(NamedTuple):
     """Its feature level (api.types.levels)."""
 
 
+V0_2_0 = Release("dcf27120", "0.2.0", 3)
+V0_1_0 = Release("c63706f4", "0.1.0", 2)
 RELEASES = (
-    Release("c63706f4", "0.1.0", 2),
+    V0_2_0,
+    V0_1_0,
     Release("a0fc947", "0.1.0", 1),
     Release("d4b50dd", "0.1.0", 0),
 )

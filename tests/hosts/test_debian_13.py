@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.vm import QEMU, VirtualMachine
-from tests.releases import RELEASES, START, unpack
+from tests.releases import START, V0_1_0, unpack
 from tests.support import container_cgroups
 from tests.support.container_cgroups import MIB, eventually
 
@@ -150,8 +150,8 @@ def test_containers_do_not_inherit_the_settings_of_the_unit(vm: VirtualMachine) 
     restart(vm)
 
 
-def test_containers_of_the_last_release_are_adopted(vm: VirtualMachine, tmp_path: Path) -> None:
-    unpack(RELEASES[0], tmp_path)
+def test_containers_without_a_scope_unit_are_adopted(vm: VirtualMachine, tmp_path: Path) -> None:
+    unpack(V0_1_0, tmp_path)
     tree = subprocess.run(["tar", "-c", "-C", tmp_path, "."], check=True, capture_output=True).stdout
     vm.run("mkdir /opt/old; tar -x -C /opt/old", stdin=tree)
     start = f"ExecStart=\nExecStart=/usr/bin/python3 -c '{START}'\nEnvironment=PYTHONPATH=/opt/old:/usr/lib/shoal"

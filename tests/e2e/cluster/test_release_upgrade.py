@@ -32,7 +32,7 @@ from tests.e2e.upgrade_workloads import (
     relay_trees,
     resolves,
 )
-from tests.releases import RELEASES, Release, unpack
+from tests.releases import RELEASES, V0_1_0, Release, unpack
 
 HOSTS = (*MANAGERS, "w1")
 WEB_PORT, PROXIED_PORT, IPV6_PORT = 8099, 8098, 8097
@@ -222,10 +222,10 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[MixedSwarm]:
-    """A manager and a worker of the last release."""
-    program = unpack(RELEASES[0], tmp_path)
+    """A manager and a worker of release 0.1.0."""
+    program = unpack(V0_1_0, tmp_path)
     with running(f"{RUN}-pair", managers=1, workers=1) as lab:
-        found = MixedSwarm(lab, RELEASES[0], tmp_path, program)
+        found = MixedSwarm(lab, V0_1_0, tmp_path, program)
         for host in ("m1", "w1"):
             found.install_release(host)
         swarm.form(lab)

@@ -21,7 +21,7 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
-from tests.releases import RELEASES, unpack
+from tests.releases import V0_1_0, unpack
 from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
 
@@ -213,12 +213,12 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_a_node_of_the_last_release(lab: Lab, tmp_path: Path) -> None:
+def test_a_node_without_the_proxy_gets_no_routed_tasks(lab: Lab, tmp_path: Path) -> None:
     """Keep it last: it leaves the old release on w1."""
     lab.stop("w1")
-    lab.start("w1", program=unpack(RELEASES[0], tmp_path))
+    lab.start("w1", program=unpack(V0_1_0, tmp_path))
     version = ("node", "inspect", "--format={{.Description.Engine.EngineVersion}}", "w1")
-    until(lambda: cli(lab).ok(*version).startswith(RELEASES[0].version), timeout_s=60, what="the old release")
+    until(lambda: cli(lab).ok(*version).startswith(V0_1_0.version), timeout_s=60, what="the old release")
     httpd(lab, "shop", "--replicas=2", *labels("shop.test", tls="internal"))
     httpd(lab, "plain", "--constraint=node.hostname==w1", "--publish=8080:80")
     assert wait_running(lab, "shop", 2) == {"m1": 2}

@@ -14,7 +14,7 @@ from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
-from tests.releases import RELEASES, unpack
+from tests.releases import V0_1_0, unpack
 
 
 def build(docker: Docker, name: str, version: str) -> str:
@@ -139,8 +139,8 @@ def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.timeout(300)
-def test_a_swarm_with_nodes_of_the_last_release(tmp_path: Path) -> None:
-    old = unpack(RELEASES[0], tmp_path)
+def test_a_swarm_with_nodes_that_cannot_distribute_images(tmp_path: Path) -> None:
+    old = unpack(V0_1_0, tmp_path)
     with running(f"{RUN}-mixed", managers=2, workers=1) as lab:
         for host in ("m1", "w1"):
             lab.stop(host)
