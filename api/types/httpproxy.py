@@ -91,6 +91,7 @@ class AcmeOrder(Record, frozen=True, kw_only=True):
     """The attempts to get a certificate from one directory. A new leader continues from here."""
 
     directory: str
+    """Or another `HttpCertificate.source`, to record its failures."""
     key_pem: bytes = b""
     """The key of the new certificate, stored before the order is placed."""
     url: str = ""

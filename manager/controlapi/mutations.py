@@ -85,7 +85,7 @@ class Mutations:
             networks.check_ingress(batch.view, found)
             secrets.check_references(batch.view, found)
             ports.check_free(batch.view.all(Service), found, "")
-            check_routes(batch.view, found, "")
+            check_routes(batch.view, found, "", batch.now)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
             batch.put(revisions.created(batch.view, service, batch.now))
             return service.id
@@ -100,7 +100,7 @@ class Mutations:
                 before = revisions.rolled_back(batch.view, service, batch.now)
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
-                check_routes(batch.view, before.spec, service.id)
+                check_routes(batch.view, before.spec, service.id, batch.now)
                 batch.put(before)
                 return
             spec = _service_spec(counted(operation.spec, service.spec), operation.spec.name or service.spec.name)
@@ -113,7 +113,7 @@ class Mutations:
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)
-            check_routes(batch.view, spec, service.id)
+            check_routes(batch.view, spec, service.id, batch.now)
             updated = revisions.updated(batch.view, service, spec, batch.now)
             batch.put(msgspec.structs.replace(updated, registry_auth=operation.auth or service.registry_auth))
 

@@ -17,7 +17,7 @@ from manager.store.view import View
 _OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-port and --https-port"
 
 
-def check_service(view: View, spec: ServiceSpec, service_id: str) -> None:
+def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> None:
     """For a new spec; `service_id` is empty for a new service. Raises Conflict, InvalidArgument."""
     labels, config = httplabels.of(spec.labels), config_of(view)
     taken = next(_proxy_ports(config, spec), None)
@@ -36,7 +36,7 @@ def check_service(view: View, spec: ServiceSpec, service_id: str) -> None:
     for service, theirs in others:
         _check_overlap(labels, theirs, service)
     if labels.secret:
-        _check_secret(view, labels)
+        _check_secret(view, labels, view.get(Service, service_id), now)
 
 
 def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> None:
@@ -81,7 +81,8 @@ def _check_overlap(labels: HttpLabels, theirs: HttpLabels, other: Service) -> No
         )
 
 
-def _check_secret(view: View, labels: HttpLabels) -> None:
+def _check_secret(view: View, labels: HttpLabels, before: Service | None, now: int) -> None:
+    """An expired certificate does not block the updates and rollbacks of a service that already has it."""
     secret = view.dependency_named("secret", labels.secret)
     if secret is None:
         raise InvalidArgument(
@@ -92,6 +93,9 @@ def _check_secret(view: View, labels: HttpLabels) -> None:
         bundle = x509.read_bundle(secret.spec.data)
     except ValueError as error:
         raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {error}") from None
+    specs = (before.spec, before.previous_spec) if before is not None else ()
+    if now >= bundle.not_after and not any(spec and spec.labels.get(TLS) == labels.tls for spec in specs):
+        raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {bundle.invalid_because(now)}")
     for host in labels.hosts:
         if not bundle.covers(host):
             names = ", ".join(bundle.names) or "no DNS name"

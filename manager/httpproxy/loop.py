@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.errors import NotSupported
-from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.errors import InvalidArgument, NotSupported
+from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
 from api.wire.httplabels import ACME, INTERNAL, SECRET
 from base.clock import NS
 from manager.httpproxy import renewal, x509
@@ -105,15 +105,40 @@ class CertificateLoop:
 
 
 def _issue(batch: Batch, config: HttpConfig, certificate: HttpCertificate, source: str) -> None:
-    if source == INTERNAL:
-        bundle = x509.issue(certificate.id, config.ca_certificate_pem, config.ca_key_pem, batch.now)
-    else:
-        secret = batch.view.dependency("secret", source.removeprefix(SECRET))
-        try:
-            bundle = x509.read_bundle(secret.spec.data if secret is not None else b"")
-        except ValueError:
-            return  # an earlier release has accepted the label; the status shows a missing certificate
-    batch.put(renewal.issued(certificate, source, bundle))
+    """Stores the new certificate, or why there is none. An error concerns only this host name."""
+    try:
+        if source == INTERNAL:
+            bundle = x509.issue(certificate.id, config.ca_certificate_pem, config.ca_key_pem, batch.now)
+        else:
+            bundle = _from_secret(batch, certificate, source)
+        batch.put(renewal.issued(certificate, source, bundle))
+    except InvalidArgument as error:
+        batch.put(_failed(certificate, source, error.message, batch.now))
+    except Exception as error:
+        log.exception("cannot issue a certificate host=%s", certificate.id)
+        batch.put(_failed(certificate, source, _internal(error), batch.now))
+
+
+def _from_secret(batch: Batch, present: HttpCertificate, source: str) -> x509.Bundle:
+    """Raises InvalidArgument. Automatic rollbacks and earlier releases bypass the checks of an update."""
+    secret = batch.view.dependency("secret", source.removeprefix(SECRET))
+    try:
+        bundle = x509.read_bundle(secret.spec.data if secret is not None else b"")
+    except ValueError as error:
+        raise InvalidArgument(f"cannot use the secret: {error}") from None
+    if (reason := bundle.invalid_because(batch.now)) and present.not_before <= batch.now < present.not_after:
+        raise InvalidArgument(f"cannot use the secret: {reason}")
+    return bundle
+
+
+def _failed(certificate: HttpCertificate, source: str, error: str, now: int) -> HttpCertificate:
+    order = renewal.order_of(certificate, source) or AcmeOrder(directory=source)
+    return replace(certificate, order=renewal.failed(order, error, now, refused=False))
+
+
+def _internal(error: Exception) -> str:
+    """Without the exception's text, which may contain a key. The leader's log has the rest."""
+    return f"internal error: {type(error).__name__}"
 
 
 def _with_account_key(batch: Batch) -> HttpConfig:

@@ -40,10 +40,14 @@ def renews_at(certificate: HttpCertificate) -> int:
     return certificate.not_before + (certificate.not_after - certificate.not_before) * 2 // 3
 
 
+def order_of(certificate: HttpCertificate, source: str) -> AcmeOrder | None:
+    """The attempts to get a certificate from `source`."""
+    return certificate.order if certificate.order and certificate.order.directory == source else None
+
+
 def due_at(certificate: HttpCertificate, source: str) -> int | None:
     """When to get the next certificate from `source`; None: never."""
-    order = certificate.order
-    if order is not None and order.directory == source:
+    if order := order_of(certificate, source):
         return max(order.retry_at, order.retry_after)
     if certificate.source != source:
         return 0

@@ -75,7 +75,7 @@ def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
 def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) -> CertificateReport:
     certificate = view.get(HttpCertificate, host) or HttpCertificate(id=host)
     source = renewal.source_of(view, config, tls)
-    order = certificate.order if certificate.order and certificate.order.directory == source else None
+    order = renewal.order_of(certificate, source)
     error = order.error if order is not None else ""
     if not source and tls == ACME:
         error = "the CA's terms of service are not accepted" if config.acme.directory else "no ACME directory is set"

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from base.clock import NS
+from base.clock import NS, timestamp
 
 BUNDLE_BYTES_MAX: Final = 14_000
 """HAProxy's runtime API takes a certificate in one buffer of 16 KiB."""
@@ -34,6 +34,12 @@ class Bundle(NamedTuple):
 
     def covers(self, host: str) -> bool:
         return host in self.names or f"*.{host.partition('.')[2]}" in self.names
+
+    def invalid_because(self, now_ns: int) -> str:
+        """Empty between its dates."""
+        if now_ns < self.not_before:
+            return f"its certificate is not valid before {timestamp(self.not_before)}"
+        return f"its certificate expired on {timestamp(self.not_after)}" if now_ns >= self.not_after else ""
 
     def __repr__(self) -> str:
         return f"Bundle(names={self.names!r})"
@@ -60,10 +66,12 @@ def read_bundle(data: bytes) -> Bundle:
     pem = b"".join(each.public_bytes(_PEM) for each in chain) + _key_pem(key)
     if len(pem) > BUNDLE_BYTES_MAX:
         raise ValueError(f"the chain and the key have {len(pem)} bytes, and the limit is {BUNDLE_BYTES_MAX}")
-    begins, ends = (
-        int(each.timestamp()) * NS for each in (chain[0].not_valid_before_utc, chain[0].not_valid_after_utc)
-    )
-    return Bundle(pem, _names(chain[0]), begins, ends)
+    return Bundle(pem, _names(chain[0]), to_ns(chain[0].not_valid_before_utc), to_ns(chain[0].not_valid_after_utc))
+
+
+def to_ns(time: datetime.datetime) -> int:
+    """The nearest time that the store can hold: from 1970 to 2262. Certificates have dates up to the year 9999."""
+    return min(max(int(time.timestamp()), 1), (2**63 - 1) // NS) * NS
 
 
 def read_roots(data: bytes) -> bytes:

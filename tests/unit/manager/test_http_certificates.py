@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from api.errors import Conflict, NotSupported
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpSettingsChange
 from api.types.objects import Service
+from api.types.secret import DependencySpec
 from api.types.swarm import ServiceSpec
 from base.clock import NS, SystemClock
 from base.supervise import alongside
 from manager import operations as ops
+from manager.controlapi.secrets import DependencyMutations
 from manager.httpproxy import acmeclient, renewal, x509
 from manager.httpproxy.loop import CertificateLoop
 from manager.httpproxy.report import service_problems
@@ -27,6 +29,7 @@ from manager.httpproxy.settings import HttpSettings
 from manager.store.store import Store
 from manager.store.transitions import Component
 from manager.store.view import View
+from tests.support.certificates import self_signed
 from tests.support.manager_networks import fill
 
 DAY_NS = 86400 * NS
@@ -40,19 +43,26 @@ class ShiftedClock(SystemClock):
         return super().now_ns() + self.shift_ns
 
 
+def routed(tls: str, hosts: str = HOST) -> ServiceSpec:
+    return ServiceSpec(name="web", labels={"shoal.http.host": hosts, "shoal.http.port": "80", "shoal.http.tls": tls})
+
+
 @contextlib.asynccontextmanager
-async def leader(tls: str, check_level: Callable[[View], None] = lambda view: None) -> AsyncIterator[Store]:
+async def leader(
+    tls: str, check_level: Callable[[View], None] = lambda view: None, hosts: str = HOST
+) -> AsyncIterator[Store]:
     store = Store(ShiftedClock()).copy()
-    labels = {"shoal.http.host": HOST, "shoal.http.port": "80", "shoal.http.tls": tls}
-    await fill(store, Service(id="web", spec=ServiceSpec(name="web", labels=labels)))
+    await fill(store, Service(id="web", spec=routed(tls, hosts)))
     async with alongside(CertificateLoop(store, check_level, lambda index: True).run()) as loop:
         yield store
         assert not loop.done()
 
 
-async def stored(store: Store, condition: Callable[[HttpCertificate | None], object]) -> HttpCertificate:
+async def stored(
+    store: Store, condition: Callable[[HttpCertificate | None], object], host: str = HOST
+) -> HttpCertificate:
     async with asyncio.timeout(30), store.watch(("http_certificates",)) as watch:
-        while not condition(certificate := store.view().get(HttpCertificate, HOST)):
+        while not condition(certificate := store.view().get(HttpCertificate, host)):
             await watch.next()
     return certificate
 
@@ -72,6 +82,45 @@ async def test_an_internal_certificate_is_renewed_and_goes_with_its_route() -> N
         assert second.not_after - first.not_after >= 61 * DAY_NS
         await store.update(Component.CONTROL_API, lambda batch: batch.delete(batch.view.get(Service, "web")))
         await stored(store, lambda certificate: certificate is None)
+
+
+async def use_secret(store: Store, name: str, first_year: int, last_year: int) -> None:
+    spec = DependencySpec(name=name, data=self_signed(HOST, first_year, last_year))
+    await DependencyMutations(store).create(ops.CreateDependency(kind="secret", spec=spec))
+    await fill(store, replace(store.view().get(Service, "web"), spec=routed(f"secret:{name}")))
+
+
+@pytest.mark.parametrize("years", [(2000, 9999), (1950, 2600)])
+async def test_a_certificate_with_distant_dates_is_served(years: tuple[int, int]) -> None:
+    async with leader("off") as store:
+        await use_secret(store, "site", *years)
+        assert (await stored(store, bool)).pem
+        assert problems(store, time.time_ns()) == []
+
+
+async def test_an_error_about_one_host_is_reported_and_does_not_stop_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    issue = x509.issue
+    monkeypatch.setattr(x509, "issue", lambda host, *more: 1 / 0 if host == HOST else issue(host, *more))
+    async with leader("internal", hosts=f"{HOST},other.test") as store:
+        assert (await stored(store, bool, "other.test")).pem
+        assert problems(store, time.time_ns()) == [("http", "internal error: ZeroDivisionError")]
+        monkeypatch.undo()
+        await HttpSettings(store).renew(ops.RenewHttpCertificate(host=HOST))
+        await stored(store, lambda certificate: certificate.pem)
+        assert problems(store, time.time_ns()) == []
+
+
+@pytest.mark.parametrize(("years", "reason"), [((2000, 2001), "expired on 2001"), ((2200, 2201), "not valid before")])
+async def test_an_invalid_certificate_does_not_replace_a_valid_one(years: tuple[int, int], reason: str) -> None:
+    async with leader("internal") as store:
+        valid = await stored(store, bool)
+        await use_secret(store, "site", *years)  # as an automatic rollback does, without the checks of an update
+        assert (await stored(store, lambda certificate: certificate != valid)).pem == valid.pem
+        ((about, why),) = problems(store, time.time_ns())
+        assert about == "certificates"
+        assert reason in why
 
 
 async def test_nothing_is_stored_while_a_manager_is_older() -> None:

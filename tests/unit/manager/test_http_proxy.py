@@ -22,6 +22,7 @@ from manager.httpproxy import settings, x509
 from manager.labels.validate import needed
 from manager.orchestrator.slots import is_dirty
 from tests.support import manager_networks as nets
+from tests.support.certificates import self_signed
 from tests.support.controlapi import api, spec
 from tests.support.manager_store import new_store
 
@@ -154,6 +155,22 @@ async def test_a_secret_must_hold_a_certificate_for_the_hosts_and_stays_while_in
     await writes.create_service(ops.CreateService(spec=routed(host="a.shop.test,*.shop.test", tls="secret:good")))
     with pytest.raises(InvalidArgument, match="in use by the following service: web"):
         await secrets.remove(ops.RemoveDependency(kind="secret", ref="good"))
+
+
+async def test_an_expired_certificate_is_refused_unless_the_service_has_it_already() -> None:
+    store, writes, _ = await api()
+    expired = DependencySpec(name="old", data=self_signed("shop.test", 1960, 1961))
+    await DependencyMutations(store).create(ops.CreateDependency(kind="secret", spec=expired))
+    await writes.create_service(ops.CreateService(spec=routed(tls="internal")))
+
+    async def update(**labels: str) -> None:
+        version = store.view().service_named("web").meta.version
+        await writes.update_service(ops.UpdateService(ref="web", spec=routed(**labels), version=version))
+
+    with pytest.raises(InvalidArgument, match="cannot use secret old: its certificate expired"):
+        await update(tls="secret:old")
+    await nets.fill(store, replace(store.view().service_named("web"), spec=routed(tls="secret:old")))
+    await update(tls="secret:old", sticky="true")
 
 
 @pytest.mark.parametrize(
