@@ -1,7 +1,10 @@
 """Owners of asyncio tasks. Only this module may create a task outside an asyncio.TaskGroup.
 
-A `TaskOwner` holds background work that outlives its first caller. Its tasks have names. A failed task is logged and
-passed to `on_failure`. `close()` cancels all tasks and waits until they are gone.
+A `TaskOwner` holds background work that outlives its first caller; `close()` cancels it and waits until it is gone.
+`spawn` is for work that ends by itself, such as one request. Loops and other long-lived work use `supervise`, and
+declare what happens when they fail. `base.taskhealth` reports the failures of both.
+
+Task names have the form `owner/kind`, followed by a space and an object's ID if there is one task for each object.
 """
 
 from __future__ import annotations
@@ -10,23 +13,37 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
+
+from base import taskhealth
+from base.taskhealth import Health
+from base.taskhealth import OnFailure as OnFailure
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
+Work = Callable[[], Coroutine[Any, Any, T]]
+
+BACKOFF_MIN_S: Final = 0.25
+BACKOFF_MAX_S: Final = 10.0
+
+exit_handlers: Final[list[Callable[[str], None]]] = []
+"""Called with the reason when a task with `OnFailure.EXIT` fails. The daemon adds one that ends it."""
+
+
+class TaskFailed(Exception):
+    """A task with `OnFailure.EXIT` has failed. The cause is already logged."""
 
 
 class TaskOwner:
     """Owns a set of named tasks until `close()`."""
 
-    def __init__(self, name: str, on_failure: Callable[[BaseException], None] | None = None) -> None:
+    def __init__(self, name: str) -> None:
         self.name = name
-        self._on_failure = on_failure
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closed = False
 
     def spawn(self, work: Coroutine[Any, Any, T], *, name: str) -> asyncio.Task[T]:
-        """Start `work`. A failure is logged, and reported to the owner's `on_failure`."""
+        """Start work that ends by itself. A failure is logged and reported, and the work is not repeated."""
         if self._closed:
             work.close()
             raise RuntimeError(f"{self.name} is closed")
@@ -35,15 +52,17 @@ class TaskOwner:
         task.add_done_callback(self._done)
         return task
 
+    def supervise(self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
+        """Start long-lived work; see `supervised`."""
+        return self.spawn(supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name=name)
+
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if task.cancelled():
             return
         error = task.exception()
-        if error is not None:
-            log.error("background task failed task=%s", task.get_name(), exc_info=error)
-            if self._on_failure is not None:
-                self._on_failure(error)
+        if error is not None and not isinstance(error, TaskFailed):
+            taskhealth.report_failure(task.get_name(), error)
 
     def names(self) -> list[str]:
         """The running tasks, for debug output and leak checks."""
@@ -62,6 +81,84 @@ class TaskOwner:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+
+async def supervised(
+    work: Work[T], *, name: str, on_failure: OnFailure, expected: tuple[type[Exception], ...] = ()
+) -> T:
+    """Run `work` until it returns or the caller is cancelled, and apply `on_failure` whenever it fails.
+
+    Each attempt runs in a task of its own. So the caller's cancellation cannot be mistaken for a failure or be
+    swallowed by one, and a CancelledError that leaks from a future inside the work counts as a failure.
+
+    Args:
+        expected: errors that are normal now and then. They are reported only if they keep recurring.
+
+    Raises: TaskFailed, only with `OnFailure.EXIT`.
+    """
+    health = Health(name, on_failure)
+    taskhealth.supervised[health] = None
+    try:
+        while True:
+            attempt = await _attempt(work, health)
+            try:
+                return attempt.result()
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - `failed` logs it
+                failures = health.failed(error, expected=_consists_of(error, expected))
+                reason = f"background task {name} failed: {taskhealth.describe(error)}"
+            if on_failure is OnFailure.EXIT:
+                for handler in exit_handlers:
+                    handler(reason)
+                raise TaskFailed(reason)
+            await asyncio.sleep(min(BACKOFF_MIN_S * 2 ** min(failures - 1, 16), BACKOFF_MAX_S))
+    finally:
+        del taskhealth.supervised[health]
+
+
+async def _attempt(work: Work[T], health: Health) -> asyncio.Task[T]:
+    """Run `work` once, and return its finished task. The caller's cancellation is passed on, and raised afterwards."""
+
+    async def run() -> T:
+        taskhealth.current.set(health)
+        return await work()
+
+    attempt = health.attempt = asyncio.get_running_loop().create_task(run(), name=health.name)
+    health.starts += 1
+    end = _End(attempt)
+    try:
+        await end
+        if end.cancel_requested:
+            raise asyncio.CancelledError
+    except asyncio.CancelledError:
+        if not attempt.cancelled() and (error := attempt.exception()) is not None:
+            log.info("background task failed as it ended task=%s error=%s", health.name, taskhealth.describe(error))
+        raise
+    health.attempt = None
+    return attempt
+
+
+class _End(asyncio.Future[None]):
+    """Resolves when a task has ended, however it ended. Cancelling the waiter cancels the task at once, so that it
+    takes no further step, and is remembered."""
+
+    def __init__(self, task: asyncio.Task[Any]) -> None:
+        super().__init__()
+        self._task = task
+        self.cancel_requested = False
+        task.add_done_callback(lambda _: self.set_result(None))
+
+    def cancel(self, msg: Any = None) -> bool:
+        if self.done():
+            return False
+        self.cancel_requested = True
+        self._task.cancel(msg)
+        return True
+
+
+def _consists_of(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
+    if isinstance(error, BaseExceptionGroup):
+        return all(_consists_of(each, kinds) for each in error.exceptions)
+    return isinstance(error, kinds)
 
 
 async def cancel_and_wait(task: asyncio.Task[Any]) -> None:
@@ -102,11 +199,3 @@ async def to_its_end(work: Coroutine[Any, Any, T]) -> T:
         caller.uncancel()  # counted once already
         caller.cancel()
     return task.result()
-
-
-def end_if_cancelled() -> None:
-    """Where a failure of a TaskGroup is survived: raise CancelledError if the task was cancelled besides. The group
-    raises the failure only, and nobody cancels twice."""
-    task = asyncio.current_task()
-    if task is not None and task.cancelling():
-        raise asyncio.CancelledError

@@ -16,10 +16,11 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 
 log = logging.getLogger(__name__)
 
@@ -72,31 +73,37 @@ class Unprivileged:
         self._leave_running = False
         self._connected = connected
         self._name = user.name.lower()
-        self._owner = TaskOwner(f"unprivileged {self._name}")
+        self._owner = TaskOwner("unprivileged")
+        self._sockets: Sequence[socket.socket] = ()
 
     def start(self, sockets: Sequence[socket.socket] = (), options: Mapping[str, Any] | None = None) -> None:
         """Start the process in the background. `sockets` are for the process, and are closed by `close`."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o555)
-        self._owner.spawn(self._keep_running(sockets, options or {}), name="process")
+        self._sockets = sockets
+        self._owner.supervise(
+            partial(self._keep_running, sockets, options or {}),
+            name=self._name,
+            on_failure=OnFailure.RESTART,
+        )
 
     async def close(self, *, leave_running: bool = False) -> None:
         self._leave_running = leave_running
-        await self._owner.close()
+        try:
+            await self._owner.close()
+        finally:
+            for each in self._sockets:
+                each.close()
 
     async def _keep_running(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
         loop = asyncio.get_running_loop()
-        try:
-            while True:
-                began_s = loop.time()
-                try:
-                    await self._run(sockets, options)
-                except OSError as error:
-                    log.error("failed to start helper process name=%s error=%s", self._name, error)
-                if loop.time() - began_s < SOON_S:
-                    await asyncio.sleep(AGAIN_S)
-        finally:
-            for each in sockets:
-                each.close()
+        while True:
+            began_s = loop.time()
+            try:
+                await self._run(sockets, options)
+            except OSError as error:
+                log.error("failed to start helper process name=%s error=%s", self._name, error)
+            if loop.time() - began_s < SOON_S:
+                await asyncio.sleep(AGAIN_S)
 
     async def _run(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
         """Until the process has ended. Raises OSError."""

@@ -80,7 +80,11 @@ class Renewer:
                 log.warning("failed to renew the certificate failures=%d error=%s", failures, error)
                 continue
             self._due_ns = self._plan()
-            await self._renewed(self.identity)
+            try:
+                await self._renewed(self.identity)
+            except Exception:
+                self.renew_now()  # the node does not use this certificate, so the restarted loop gets another
+                raise
             log.info("certificate renewed node_id=%s role=%s", self.identity.node_id, self.identity.role)
             # A lagging manager may still give the old role: ask again, but not in a tight loop.
             failures = 0 if self.identity.role == self._wanted_role else failures + 1

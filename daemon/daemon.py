@@ -44,6 +44,7 @@ from api.server.routers import (
 from api.server.routers import exec as exec_router
 from base import logsetup
 from base.clock import SystemClock
+from base.supervise import OnFailure
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
 from daemon.config.settings import Config, reloaded
@@ -101,7 +102,11 @@ class Daemon:
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
-            [self._images.run, swarm_wide.run, self._volumes.run],
+            [
+                (self._images.run, "images", OnFailure.RESTART),
+                (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
+                (self._volumes.run, "volumes", OnFailure.EXIT),
+            ],
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from typing import Final
 
 from api.errors import ShoalError
 from base.clock import NS
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from daemon.config.settings import Config
 from daemon.engine import Engine
 from worker.engine.gc.buildcache import CacheCollector
@@ -33,9 +34,13 @@ class GarbageCollection:
         policy = self._config.image_policy
         if policy.enabled:
             period_s = min(max(policy.max_age_ns / NS, 1.0), PERIOD_S)
-            self._owner.spawn(_repeat(self._images.collect, period_s), name="images")
+            self._owner.supervise(
+                partial(_repeat, self._images.collect, period_s), name="images", on_failure=OnFailure.RESTART
+            )
         if self._config.builder_gc:
-            self._owner.spawn(_repeat(self._cache.collect, CACHE_PERIOD_S), name="build-cache")
+            self._owner.supervise(
+                partial(_repeat, self._cache.collect, CACHE_PERIOD_S), name="build-cache", on_failure=OnFailure.RESTART
+            )
 
     async def close(self) -> None:
         await self._owner.close()

@@ -26,7 +26,7 @@ from api.errors import Conflict, Internal, InvalidArgument, ShoalError
 from api.wire.architectures import unsupported
 from base import diskerrors, faultpoint, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner, exit_handlers
 from daemon import stackdump
 from daemon.commands import COMMANDS
 from daemon.config import settings as daemon_config
@@ -154,6 +154,8 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
     _watch_children_by_pidfd(loop)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    fatal: list[str] = []
+    exit_handlers.extend([fatal.append, lambda _: stop.set()])
     daemon = Daemon(config, manager.sockets)
     crash_at, failing = _crash_at(), os.environ.get(faultpoint.FAILING, "")
 
@@ -181,13 +183,15 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         manager.notify("STOPPING=1")
     finally:
         await _end(daemon, manager)
+    if fatal:
+        raise Internal(fatal[0])
 
 
 async def _end(daemon: Daemon, manager: ServiceManager) -> None:
     daemon.host_ends = await host_ends()
     asking = TaskOwner("end")
     if daemon.host_ends:
-        asking.spawn(manager.ask_for_time(), name="more time")
+        asking.supervise(manager.ask_for_time, name="extend-timeout", on_failure=OnFailure.RESTART)
     try:
         await daemon.close()
     finally:

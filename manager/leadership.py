@@ -1,33 +1,33 @@
-"""The loops of the leading manager, all in a single TaskGroup a term.
+"""The loops of the leading manager.
 
-Losing leadership cancels the group and waits for its end before anything of the next term begins. A failing loop ends
-the whole term's group; while the manager still leads, the group is started again.
+Each loop is supervised, and restarts alone. Losing leadership cancels all loops, and waits for their end before
+anything of the next term begins.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
+from functools import partial
 
-from base.supervise import TaskOwner, cancel_and_wait, end_if_cancelled
+from api.errors import OutOfSequence, Unavailable
+from base.supervise import OnFailure, TaskOwner, Work, cancel_and_wait, supervised
 from raft.node import LeadershipChange, RaftNode
 
 log = logging.getLogger(__name__)
 
-RESTART_S = 0.5
-
-Loops = Mapping[str, Callable[[], Awaitable[None]]]
+Loops = Mapping[str, Work[None]]
 
 
 class Leadership:
     """Starts and ends the leader's loops."""
 
-    def __init__(self, raft: RaftNode, prepare: Callable[[], Awaitable[None]], loops: Callable[[], Loops]) -> None:
+    def __init__(self, raft: RaftNode, prepare: Work[None], loops: Loops) -> None:
         """
         Args:
             prepare: a new leader's work before its loops.
-            loops: makes the loops again for each term; their state must not outlive the term.
+            loops: each is called at the start of a term, and again after a failure.
         """
         self._raft = raft
         self._prepare = prepare
@@ -43,25 +43,18 @@ class Leadership:
                     await cancel_and_wait(term)
                     term = None
                 if change.is_leader:
-                    term = owner.spawn(self._lead(change), name=f"term-{change.term}")
+                    term = owner.supervise(partial(self._lead, change), name="term", on_failure=OnFailure.RESTART)
         finally:
             await owner.close()
 
     async def _lead(self, change: LeadershipChange) -> None:
         log.info("this manager is the leader term=%d", change.term)
-        while True:
-            try:
-                await self._prepare()
-                async with asyncio.TaskGroup() as group:
-                    for name, run in self._loops().items():
-                        group.create_task(_awaited(run), name=f"leader/{name}")
-            except Exception as error:
-                end_if_cancelled()
-                # Whatever broke, the swarm needs its loops again; the end of a term cancels this.
-                if self._raft.status().is_leader:
-                    log.error("the leader's loops failed term=%d", change.term, exc_info=error)
-            await asyncio.sleep(RESTART_S)
+        await _supervised("prepare", self._prepare)
+        async with asyncio.TaskGroup() as group:
+            for name, run in self._loops.items():
+                group.create_task(_supervised(name, run))
 
 
-async def _awaited(run: Callable[[], Awaitable[None]]) -> None:
-    await run()
+async def _supervised(name: str, run: Work[None]) -> None:
+    # Raft refuses proposals during a handover and under back-pressure, and fails them at the end of a term.
+    await supervised(run, name=f"leader/{name}", on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))

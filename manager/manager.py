@@ -11,6 +11,7 @@ import logging
 import random
 import secrets
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,7 @@ from api.types.objects import Cluster, Node
 from api.types.overview import Problem
 from base.clock import Clock
 from base.hostport import joined, split
+from base.supervise import OnFailure, supervised
 from ca.authorities import Authorities
 from ca.autolock import KeySealer
 from ca.identity import Identity
@@ -385,28 +387,38 @@ class Manager:
         }
 
     def _loops(self, parts: _Parts) -> Loops:
+        """Each start of a loop makes a new object, so that no state outlives a term or a failure."""
         return {
-            "allocator": Allocator(self.store).run,
-            "scheduler": Scheduler(self.store).run,
-            "orchestrator": Orchestrator(self.store).run,
-            "rebalancer": Rebalancer(self.store).run,
-            "timekeeper": CronLoop(self.store).run,
-            "scaler": Scaler(self.store, parts.dispatcher).run,
-            "follower": ConfigRollout(self.store).run,
+            "allocator": lambda: Allocator(self.store).run(),
+            "scheduler": lambda: Scheduler(self.store).run(),
+            "orchestrator": lambda: Orchestrator(self.store).run(),
+            "rebalancer": lambda: Rebalancer(self.store).run(),
+            "cron": lambda: CronLoop(self.store).run(),
+            "autoscaler": lambda: Scaler(self.store, parts.dispatcher).run(),
+            "config-rollout": lambda: ConfigRollout(self.store).run(),
             "volumes": parts.volumes.run,
-            "reaper": Reaper(self.store).run,
+            "reaper": lambda: Reaper(self.store).run(),
             "dispatcher": parts.dispatcher.run,
             "membership": parts.membership.run,
-            "certificates": CertificateLoop(
+            "certificates": lambda: CertificateLoop(
                 self.store,
                 lambda view: check_http_proxy_level(view, self._identity.node_id),
                 parts.dispatcher.nodes_have,
-            ).run,
-            "root": RootKeeper(self.store).run,
+            ).run(),
+            "root": lambda: RootKeeper(self.store).run(),
         }
 
     async def _serve(self, parts: _Parts, ready: asyncio.Event, new: bool) -> None:
-        leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), lambda: self._loops(parts))
+        """Only a failure of Raft ends the manager. Everything else is restarted alone."""
+        leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), self._loops(parts))
+        loops: Loops = {
+            "leadership": leadership.run,
+            "cluster": lambda: self._follow_cluster(parts.raft),
+            "address": lambda: self._report_address(parts),
+            "node-health": parts.node_health.run,
+            "overview": parts.overview_watch.run,
+            "ready": lambda: self._say_when_ready(ready, new),
+        }
         started = asyncio.Event()
         try:
             async with asyncio.TaskGroup() as group:
@@ -414,15 +426,11 @@ class Manager:
                 await started.wait()
                 if self._keys is not None:
                     await asyncio.to_thread(self._keys.prune)
-                group.create_task(leadership.run(), name="manager/leadership")
-                group.create_task(self._follow_cluster(parts.raft), name="manager/cluster")
-                group.create_task(self._report_address(parts), name="manager/address")
-                group.create_task(parts.node_health.run(), name="manager/lookout")
-                group.create_task(parts.overview_watch.run(), name="manager/pictures")
-                group.create_task(self._say_when_ready(ready, new), name="manager/ready")
-                group.create_task(
-                    _until_removed(parts.raft, self.store, self._identity.node_id), name="manager/removal"
-                )
+                for name, run in loops.items():
+                    group.create_task(supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
+                removal = partial(_until_removed, parts.raft, self.store, self._identity.node_id)
+                await supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)
+                raise _Removed
         except BaseExceptionGroup as group_error:
             if all(isinstance(error, _Removed) for error in group_error.exceptions):
                 log.info("this manager was removed from the swarm's managers")
@@ -608,7 +616,6 @@ async def _until_removed(raft: RaftNode, store: Store, node_id: str) -> None:
             break
         confirmed = confirmed or named
         await asyncio.sleep(REMOVED_POLL_S)
-    raise _Removed
 
 
 def _not_leader(raft: RaftNode) -> errors.Unavailable:

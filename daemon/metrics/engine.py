@@ -12,6 +12,7 @@ import logging
 import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from typing import Any
 
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
@@ -24,13 +25,12 @@ from api.types.system import SystemInfo
 from base.histogram import DurationHistogram
 from base.ipc.channel import Channel
 from base.ipc.socketpairs import PairServer
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from daemon.engine import Engine
 from daemon.metrics.families import histogram, histograms
 from daemon.metrics.swarm import swarm_metrics
 from daemon.swarm.swarm import Swarm
 from daemon.system import System
-from worker.engine.events.bus import Subscription
 
 log = logging.getLogger(__name__)
 
@@ -72,7 +72,7 @@ class Metrics:
 
     def start(self) -> None:
         """Begin to count events."""
-        self._owner.spawn(self._count(self._engine.events.subscribe()), name="events")
+        self._owner.supervise(self._count, name="events", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self.answering.close()
@@ -84,9 +84,10 @@ class Metrics:
         if action := ACTIONS.get((method, route)):
             self._actions[action].observe(seconds)
 
-    async def _count(self, events: Subscription) -> None:
-        async for event in events:
-            self._events[event.type, event.action.partition(":")[0]] += 1
+    async def _count(self) -> None:
+        with closing(self._engine.events.subscribe()) as events:
+            async for event in events:
+                self._events[event.type, event.action.partition(":")[0]] += 1
 
     async def _serve(self, connection: socket.socket) -> None:
         line = await Channel.over(connection)

@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,10 +23,10 @@ import msgspec
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
-from base import diskerrors
+from base import diskerrors, taskhealth
 from base.clock import Clock
 from base.hostport import split
-from base.supervise import TaskOwner, cancel_and_wait
+from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from ca import client
 from ca.autolock import KeySealer
 from ca.identity import Identity, IdentityStore, blocks
@@ -74,8 +75,8 @@ NOT_READY = (
 )
 """As dockerd says it."""
 
-MemberService = Callable[["SwarmMember"], Coroutine[Any, Any, None]]
-"""Work that runs for as long as the node is a member, such as a service on the peer channel."""
+MemberService = tuple[Callable[["SwarmMember"], Coroutine[Any, Any, None]], str, OnFailure]
+"""Work that runs for as long as the node is a member, such as a service on the peer channel, with its task's name."""
 
 
 class SwarmMember:
@@ -161,13 +162,13 @@ class SwarmMember:
                 if not again:
                     raise
                 log.info("this node is no longer a manager; continuing as a worker")
-        started = asyncio.Event()
-        self._owner.spawn(self.peers.run(split(self.state.listen_addr)[0]), name="peers")
-        for service in self._services:
-            self._owner.spawn(service(self), name="service")
-        self._owner.spawn(self.agent.run(started), name="agent")
-        self._owner.spawn(self._renewer.run(), name="renewer")
-        self._owner.spawn(self._yield_to_original(), name="clones")
+        host = split(self.state.listen_addr)[0]
+        self._owner.supervise(partial(self.peers.run, host), name="peers", on_failure=OnFailure.EXIT)
+        for service, name, on_failure in self._services:
+            self._owner.supervise(partial(service, self), name=name, on_failure=on_failure)
+        self._owner.supervise(self.agent.run, name="agent", on_failure=OnFailure.EXIT)
+        self._owner.supervise(self._renewer.run, name="renewer", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._yield_to_original, name="clones", on_failure=OnFailure.RESTART)
 
     async def _is_clone(self) -> bool:
         found = await original_manager(self.state, self.identity, self.agent.identity_holder)
@@ -208,7 +209,7 @@ class SwarmMember:
     def _without_disk(self, problem: str) -> None:
         self.error = f"the manager waits for its disk: {problem}"
         log.error(self.error)
-        self._owner.spawn(self._await_disk(), name="disk")
+        self._owner.supervise(self._await_disk, name="disk", on_failure=OnFailure.RESTART)
 
     async def _await_disk(self) -> None:
         while await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES):
@@ -358,7 +359,7 @@ class SwarmMember:
 
     def _keep_trying(self) -> None:
         if self._promotion is None:
-            self._promotion = self._owner.spawn(self._promote(), name="promotion")
+            self._promotion = self._owner.supervise(self._promote, name="promotion", on_failure=OnFailure.RESTART)
 
     async def _promote(self) -> None:
         """Try until the manager runs, or the node is demoted. A try fails without a leader, and while the managers
@@ -391,7 +392,9 @@ class SwarmMember:
             sealer=self._sealer,
         )
         ready = asyncio.Event()
-        task = self._owner.spawn(self._run_manager(manager, ready), name="manager")
+        task = self._owner.supervise(
+            partial(self._run_manager, manager, ready), name="manager", on_failure=OnFailure.EXIT
+        )
         waiting = self._owner.spawn(ready.wait(), name="manager-ready")
         done, _ = await asyncio.wait((task, waiting), timeout=START_S, return_when=asyncio.FIRST_COMPLETED)
         if waiting not in done:
@@ -411,8 +414,12 @@ class SwarmMember:
         """Run the manager, and return the error at the end. The agent and this node's tasks outlive a manager that
         breaks."""
         failure: ShoalError | None = None
-        reporting = self._owner.spawn(self._emit_changes(manager, ready), name="events")
-        locking = self._owner.spawn(self._autolock.follow(manager, ready), name="lock")
+        reporting = self._owner.supervise(
+            partial(self._emit_changes, manager, ready), name="events", on_failure=OnFailure.RESTART
+        )
+        locking = self._owner.supervise(
+            partial(self._autolock.follow, manager, ready), name="autolock", on_failure=OnFailure.RESTART
+        )
         try:
             await manager.run(ready)
             self._log = RaftLog.LET_GO
@@ -423,12 +430,15 @@ class SwarmMember:
             if ready.is_set():  # before, the caller of the start logs the error
                 log.error("the manager stopped error=%s", error)
             self.error, failure = error.message, error
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - reported below
             if diskerrors.fails(error):
                 self._without_disk(diskerrors.describe(error))
             else:
-                log.critical("the manager failed unexpectedly", exc_info=error)
-                self.error = f"the manager stopped: {error}"
+                # Not an exit: if the log causes the error, it would take the engine of every manager down.
+                taskhealth.report_failure("swarm-member/manager", error)
+                self.error = f"the manager stopped, and is being restarted: {taskhealth.describe(error)}"
+                if ready.is_set():
+                    self._keep_trying()
         finally:
             if self.manager is manager:
                 self.manager = None

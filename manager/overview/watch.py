@@ -82,6 +82,7 @@ class OverviewWatch:
 
     async def run(self) -> None:
         """Serve readers until cancelled; then their streams end."""
+        self._ended = False
         try:
             while True:
                 await self._woken.wait()

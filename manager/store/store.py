@@ -9,7 +9,8 @@ committed. So a transaction decided on unfinished ones has its outcome only afte
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from api import errors
 from api.types.objects import Service
 from base.clock import Clock
+from base.taskhealth import Outcome, isolated
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
 from manager.store.pending import PendingView
 from manager.store.proposer import Applied, MemoryProposer, Proposer
@@ -66,6 +68,16 @@ class Batch:
 
     def delete(self, item: StoreObject) -> None:
         self._add(Action(table=TABLE_OF[type(item)].name, id=item.id, base=item.meta.version), None)
+
+    @contextmanager
+    def isolated(self, object_id: str) -> Iterator[Outcome]:
+        """As `base.taskhealth.isolated`. After an exception, nothing that the block has put is committed."""
+        count, size = len(self.actions), self._bytes
+        with isolated(object_id) as outcome:
+            yield outcome
+        if outcome.failed:
+            del self.actions[count:], self.decoded[count:]
+            self._bytes = size
 
     def _add(self, action: Action, item: StoreObject | None) -> None:
         self._bytes += len(action.data or b"")

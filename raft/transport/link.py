@@ -16,7 +16,7 @@ from hashlib import blake2b
 import grpc
 import msgspec
 
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from raft.core.messages import InstallSnapshot, Message
 from raft.transport.interfaces import TransportEvents
 from raft.transport.methods import (
@@ -60,8 +60,8 @@ class Link:
         self._written = 0
         """Envelopes sent on the present stream."""
         self._snapshot: asyncio.Task[None] | None = None
-        self._tasks = TaskOwner(f"raft/link/{peer:x}")
-        self._tasks.spawn(self._run(), name="messages")
+        self._tasks = TaskOwner("raft/link")
+        self._tasks.supervise(self._run, name=f"messages {peer:x}", on_failure=OnFailure.RESTART)
 
     def send(self, message: Message) -> None:
         if isinstance(message, InstallSnapshot):

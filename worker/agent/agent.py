@@ -22,6 +22,7 @@ from api.types.usage import NodeUsage
 from api.types.volumeorders import VolumeOrders
 from base.clock import Clock
 from base.logsetup import add_context
+from base.supervise import OnFailure, supervised
 from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import ASK_PAUSE_S, ASK_S, DESCRIBE_S
 from worker.agent.managers import Search, dismissed, identity_holder, leader_hint
@@ -139,15 +140,16 @@ class Agent:
         Cancellation: controllers end, containers run on.
         """
         add_context(node_id=self._node_id)
-        await self._storage.open()
+        # A disk that fails must not end the daemon, so opening is repeated until it works.
+        await supervised(self._storage.open, name="agent/storage", on_failure=OnFailure.RESTART)
         try:
             self._peers = await self._storage.managers()
             await self._tasks.start_up()
             if ready is not None:
                 ready.set()
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._save_managers())
-                group.create_task(self._stay_connected())
+                group.create_task(supervised(self._save_managers, name="agent/managers", on_failure=OnFailure.RESTART))
+                group.create_task(supervised(self._stay_connected, name="agent/session", on_failure=OnFailure.RESTART))
         finally:
             await self._tunnel_client.close()
             await self._tasks.close()
@@ -180,6 +182,7 @@ class Agent:
         Args:
             previous: the id of the last session.
         """
+        description = self._description()
         channel = self._connect(addr)
 
         async def heard(message: SessionMessage) -> None:
@@ -190,7 +193,6 @@ class Agent:
         session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._usage)
         self._session = session
         self._restart.clear()
-        description = self._description()
         try:
             async with asyncio.TaskGroup() as group:
                 restart = group.create_task(self._restart.wait())
@@ -222,8 +224,10 @@ class Agent:
     async def _save_managers(self) -> None:
         while True:
             await self._peers_changed.wait()
-            self._peers_changed.clear()
-            await self._storage.save_managers(self._peers)
+            saving = self._peers
+            await self._storage.save_managers(saving)
+            if self._peers is saving:
+                self._peers_changed.clear()
 
 
 def _log_end(addr: str, error: ShoalError, *, again: bool) -> None:

@@ -44,7 +44,9 @@ class LogPublisher:
         for order_id in self._requests.keys() - wanted.keys():
             self._requests.pop(order_id).cancel()
         for order_id in wanted.keys() - self._requests.keys():
-            self._requests[order_id] = self._owner.spawn(self._carry_out(session_id, wanted[order_id]), name=order_id)
+            self._requests[order_id] = self._owner.spawn(
+                self._carry_out(session_id, wanted[order_id]), name=f"send {order_id}"
+            )
 
     async def close(self) -> None:
         await self._owner.close()

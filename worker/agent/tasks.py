@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -22,7 +23,7 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS
 from api.types.usage import CounterSample
 from base.clock import Clock
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner, supervised
 from worker.agent.limits import LAG_TOLERATED_S
 from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage, AssignedTask
@@ -141,7 +142,11 @@ class TaskManager:
         for container_id in await self._engine.strays(known):
             log.warning("removing the container of an unknown task container=%s", container_id)
             self._barrier.track_stray(container_id)
-            self._owner.spawn(self._remove_stray(container_id), name=container_id)
+            self._owner.supervise(
+                partial(self._remove_stray, container_id),
+                name=f"stray {container_id[:12]}",
+                on_failure=OnFailure.RESTART,
+            )
         self._strays_sought = True
 
     async def _remove_stray(self, container_id: str) -> None:
@@ -198,16 +203,11 @@ class TaskManager:
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
         controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier, self.lease)
         self._controllers[task_id] = controller
-        self._owner.spawn(self._drive(task_id, controller), name=task_id)
+        self._owner.spawn(self._drive(task_id, controller), name=f"controller {task_id}")
 
     async def _drive(self, task_id: str, controller: Controller) -> None:
-        while True:
-            try:
-                await controller.run()
-                break
-            except Exception:
-                log.exception("task controller failed unexpectedly task_id=%s", task_id)
-                await asyncio.sleep(RETRY_S)  # a controller keeps no state that could be half changed: begin again
+        # A controller keeps no state that could be half changed.
+        await supervised(controller.run, name=f"tasks/controller {task_id}", on_failure=OnFailure.RESTART)
         del self._controllers[task_id]
         if self._tasks[task_id].retired:
             del self._tasks[task_id]

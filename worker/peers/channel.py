@@ -11,6 +11,7 @@ import logging
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
 from typing import Any
 
 import grpc
@@ -20,7 +21,7 @@ from api.rpc.client import call_stream
 from api.rpc.swarm_methods import TUNNEL_RELAY
 from api.types.peers import PEER_PORT, PeerAddress, PeerGreeting, PeerHello, RelayRequest
 from base.clock import Clock
-from base.supervise import TaskOwner, alongside
+from base.supervise import OnFailure, TaskOwner, alongside, supervised
 from ca.identity import Identity
 from worker.agent.tunnels import Streams, forward
 from worker.peers import tls
@@ -58,6 +59,7 @@ class PeerChannel:
         self._connect_manager = connect_manager
         self._clock = clock
         self._port = port
+        self.listening = asyncio.Event()
         self._handlers: dict[str, Handler] = {}
         self._owner = TaskOwner("peers")
         self._handshakes: dict[asyncio.Task[None], None] = {}
@@ -69,20 +71,24 @@ class PeerChannel:
 
     async def run(self, host: str) -> None:
         """Accept connections on `host` until cancelled."""
-        loop = asyncio.get_running_loop()
         try:
-            with await self._listen(host) as listener:
-                while True:
-                    try:
-                        connection, _ = await loop.sock_accept(listener)
-                    except OSError as error:
-                        log.warning("failed to accept a peer connection error=%s", error)
-                        await asyncio.sleep(1)
-                        continue
-                    _detect_silence(connection)
-                    self._accept(connection)
+            await supervised(partial(self._accept_all, host), name="peers/listener", on_failure=OnFailure.RESTART)
         finally:
             await self._owner.close()
+
+    async def _accept_all(self, host: str) -> None:
+        loop = asyncio.get_running_loop()
+        with await self._listen(host) as listener:
+            self.listening.set()
+            while True:
+                try:
+                    connection, _ = await loop.sock_accept(listener)
+                except OSError as error:
+                    log.warning("failed to accept a peer connection error=%s", error)
+                    await asyncio.sleep(1)
+                    continue
+                _detect_silence(connection)
+                self._accept(connection)
 
     async def accept_relayed(self) -> Streams:
         """A connection to this node's server, for a manager's tunnel."""

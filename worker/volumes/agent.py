@@ -17,7 +17,7 @@ from api.types.objects import Task
 from api.types.volumeorders import ServeOrder, VolumeOrders, VolumeReport
 from api.types.volumepeers import QUERY, READ, PassRequest, Query
 from api.types.volumesets import Phase
-from base.supervise import TaskOwner, alongside
+from base.supervise import OnFailure, TaskOwner, alongside
 from worker.agent.agent import Agent
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
@@ -80,7 +80,7 @@ class VolumeAgent:
         for key in self._running.keys() - wanted.keys():
             self._running.pop(key).cancel()
         for key in wanted.keys() - self._running.keys():
-            self._running[key] = self._owner.spawn(wanted[key](), name="job")
+            self._running[key] = self._owner.supervise(wanted[key], name="job", on_failure=OnFailure.RESTART)
 
     def _wanted(self, orders: VolumeOrders) -> dict[Hashable, Work]:
         """A job starts again when its key changes."""

@@ -56,7 +56,7 @@ class Member(Host):
         self.replication = Replication(self.store, self.source)
         await stack.enter_async_context(alongside(self.peers.run(self.addr)))
         await stack.enter_async_context(alongside(self.replication.run(SwarmLink(self.name, self, self.peers))))
-        await self.store.unpacker.settled()  # both have taken their first step
+        await self.peers.listening.wait()
 
     async def ask(self, method: Any, request: Any) -> Any:
         handler: Any = self._cluster.directory.handlers()[method][1]

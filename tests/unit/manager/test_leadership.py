@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any, cast
 
 from api.errors import Unavailable
+from base.supervise import alongside
 from manager.leadership import Leadership
 from raft.node import LeadershipChange
 
@@ -47,11 +48,8 @@ async def test_a_loop_that_fails_as_its_term_ends_does_not_outlive_it() -> None:
         finally:
             running -= 1
 
-    def loops() -> dict[str, Callable[[], Awaitable[None]]]:
-        return {"loop": loop}
-
     async with asyncio.timeout(5), asyncio.TaskGroup() as group:
-        work = group.create_task(Leadership(cast(Any, raft), lambda: asyncio.sleep(0), loops).run())
+        work = group.create_task(Leadership(cast(Any, raft), lambda: asyncio.sleep(0), {"loop": loop}).run())
         for turns in range(5):  # between the two: in some of these the loop has failed when it is cancelled
             lost.clear()
             raft.lead(2 * turns + 1, leads=True)
@@ -62,3 +60,27 @@ async def test_a_loop_that_fails_as_its_term_ends_does_not_outlive_it() -> None:
             lost.set()
         work.cancel()
     assert running == 0
+
+
+async def test_a_failing_loop_restarts_alone() -> None:
+    raft, starts, restarted = FakeRaft(), {"failing": 0, "healthy": 0}, asyncio.Event()
+
+    async def fail() -> None:
+        raise OverflowError
+
+    async def failing() -> None:
+        starts["failing"] += 1
+        if starts["failing"] == 3:
+            restarted.set()
+        async with asyncio.TaskGroup() as group:  # on Python 3.11 this leaves `Task.cancelling()` at 1
+            group.create_task(fail())
+
+    async def healthy() -> None:
+        starts["healthy"] += 1
+        await asyncio.Event().wait()
+
+    leadership = Leadership(cast(Any, raft), lambda: asyncio.sleep(0), {"failing": failing, "healthy": healthy})
+    async with asyncio.timeout(10), alongside(leadership.run()):
+        raft.lead(1, leads=True)
+        await restarted.wait()
+    assert starts == {"failing": 3, "healthy": 1}

@@ -63,7 +63,7 @@ async def pair(server_identity, client_identity):
     server.serve("echo", echo)
     server.serve("refuse", refuse)
     async with alongside(server.run("127.0.0.1")):
-        await asyncio.sleep(0)  # the server listens in its first step
+        await server.listening.wait()
         yield client, port
 
 

@@ -13,6 +13,7 @@ import logging
 from collections import deque
 from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any, TypeVar
+from weakref import WeakSet
 
 import msgspec
 
@@ -63,8 +64,9 @@ class Build:
         self._owner: asyncio.Future[Owner] = asyncio.Future()
         self._returned: asyncio.Future[ReturnRequest] = asyncio.Future()
         self._pins: Ingestion | None = None
-        self._work = TaskOwner(f"build-{ref[:12]}")
+        self._work = TaskOwner("build")
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._cancelled: WeakSet[asyncio.Task[Any]] = WeakSet()
 
     def begin(
         self, owner: Owner, pins: Ingestion, exporters: Sequence[Exporter], noted: InlineCache | None = None
@@ -132,7 +134,8 @@ class Build:
     async def _stop(self, task: asyncio.Task[Any]) -> None:
         """Cancel a task, but only once: a second time would cut short the task's cleaning up."""
         if not task.done():
-            if not task.cancelling():
+            if task not in self._cancelled:
+                self._cancelled.add(task)
                 task.cancel()
             await asyncio.wait([task])
 

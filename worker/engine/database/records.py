@@ -23,7 +23,7 @@ import msgspec
 
 from api.errors import Internal
 from base.offload import Pool
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from worker.engine.database.mirror import Mirror, TableFiles
 from worker.engine.database.recovery import Recovery
 from worker.engine.database.writer import Writer
@@ -128,10 +128,10 @@ class Records:
         finally:
             if not self._flushing:
                 self._flushing = True
-                self._owner.spawn(self._flush_soon(), name="second copies")
+                self._owner.spawn(self._flush_soon(), name="mirror")
         if not written and not self._catching_up:
             self._catching_up = True
-            self._owner.spawn(self._catch_up(), name="late records")
+            self._owner.supervise(self._catch_up, name="late-records", on_failure=OnFailure.RESTART)
 
     async def _flush_soon(self) -> None:
         await asyncio.sleep(FILED_AFTER_S)
@@ -139,11 +139,9 @@ class Records:
         await self._pool.run(self._writer.flush)
 
     async def _catch_up(self) -> None:
-        try:
-            while not await self._pool.run(self._writer.catch_up):
-                await asyncio.sleep(TRIED_AGAIN_AFTER_S)
-        finally:
-            self._catching_up = False
+        while not await self._pool.run(self._writer.catch_up):
+            await asyncio.sleep(TRIED_AGAIN_AFTER_S)
+        self._catching_up = False
 
     # --- reading ---
 
@@ -173,7 +171,7 @@ class Records:
                         await self.write(Put(table, key, good[key]))
         if table not in self._read:
             self._read.add(table)
-            self._owner.spawn(self._look_at_files(table, bad.keys()), name=f"second copies of {table}")
+            self._owner.spawn(self._look_at_files(table, bad.keys()), name=f"check-mirror {table}")
         return good, bad
 
     async def _look_at_files(self, table: str, damaged: Collection[str]) -> None:

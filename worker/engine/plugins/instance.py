@@ -18,7 +18,7 @@ from api.errors import Internal, NotFound, ShoalError
 from base import faultpoint
 from base.clock import NS, Clock
 from base.offload import Pool
-from base.supervise import TaskOwner, cancel_and_wait
+from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from worker.engine.interfaces import ContainerPlan, Process
 from worker.engine.plugins import roots, settings
 from worker.engine.plugins.config import PluginConfig
@@ -183,7 +183,9 @@ class Instance:
     # --- run after run ----------------------------------------------------------------------------------------------
 
     def _keep(self) -> None:
-        self._keeper = self._owner.spawn(self._run_on(), name=f"keep {self._record.id[:12]}")
+        self._keeper = self._owner.supervise(
+            self._run_on, name=f"keep {self._record.id[:12]}", on_failure=OnFailure.RESTART
+        )
 
     async def _run_on(self) -> None:
         """Wait for the end of every run, and begin the next."""

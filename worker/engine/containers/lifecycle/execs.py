@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError
 from api.types.exec import ExecBody, ExecInspect, ExecResponse, ProcessConfig
 from base.ids import hex_id, with_prefix
+from base.supervise import OnFailure
 from worker.engine.containers.config.config import as_list, check_console_size, merge_env
 from worker.engine.containers.config.detach import parse_keys
 from worker.engine.containers.config.security import apparmor_profile, check_security
@@ -154,7 +156,9 @@ class Execs:
             return
         item.process, item.running = process, True
         item.pid = item.pid or process.pid
-        self._deps.owner.spawn(self._watch(item, process), name=f"exec {item.id[:12]}")
+        self._deps.owner.supervise(
+            partial(self._watch, item, process), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
+        )
 
     async def _save(self, item: Exec) -> None:
         """Raises Internal."""
@@ -250,7 +254,9 @@ class Execs:
             raise failure from error
         item.process, item.pid, item.running = running, running.pid, True
         stream = await running.attach() if attached else None
-        self._deps.owner.spawn(self._watch(item, running), name=f"exec {item.id[:12]}")
+        self._deps.owner.supervise(
+            partial(self._watch, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
+        )
         return stream
 
     async def _not_launched(self, item: Exec, error: ShoalError) -> None:

@@ -12,6 +12,7 @@ import logging
 import signal
 from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -20,6 +21,7 @@ from api.errors import ShoalError
 from api.types.container import HealthConfig
 from base.clock import NS
 from base.histogram import DurationHistogram
+from base.supervise import OnFailure
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.states import Status
@@ -106,7 +108,8 @@ class HealthChecks:
             container.health = watch = Watch()
             if before is not None:
                 watch.log = before.log  # why the last run failed is still of interest
-            self._deps.owner.spawn(self._watch(container, watch, config, line), name=f"health {container.id[:12]}")
+            work = partial(self._watch, container, watch, config, line, container.run_ended)
+            self._deps.owner.supervise(work, name=f"health {container.id[:12]}", on_failure=OnFailure.RESTART)
 
     async def wait_for_change(self, ref: str, known: str) -> None:
         """Returns when the status is not `known`, or the present run has ended. Raises NotFound."""
@@ -119,8 +122,9 @@ class HealthChecks:
                 for each in waits:
                     each.cancel()
 
-    async def _watch(self, container: Container, watch: Watch, config: HealthConfig, line: list[str]) -> None:
-        ended = container.run_ended
+    async def _watch(
+        self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
+    ) -> None:
         while not ended.is_set():
             age = self._deps.clock.now_ns() - container.record.started_ns
             try:

@@ -13,13 +13,14 @@ import logging
 import os
 import socket
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from api.errors import Internal, InvalidArgument
 from base.clock import rfc3339nano
-from base.supervise import cancel_and_wait
+from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
@@ -68,7 +69,9 @@ class LogShipper:
         except InvalidArgument:
             return  # the tag is bad: the container never started
         shipment = _Shipment(self._deps, container, driver)
-        task = self._deps.owner.spawn(self._ship(shipment), name=f"ship {container.id[:12]}")
+        task = self._deps.owner.supervise(
+            partial(self._ship, shipment), name=f"ship {container.id[:12]}", on_failure=OnFailure.RESTART
+        )
         self._shipments[container.id] = (shipment, task)
 
     def _driver(self, record: ContainerRecord) -> Driver | PluginDriver:
@@ -79,12 +82,10 @@ class LogShipper:
         return PluginDriver(wanted.type, about(record), self._deps.plugins)
 
     async def _ship(self, shipment: _Shipment) -> None:
-        try:
-            while not await shipment.run():
-                pass
-        finally:
-            # No await between the last look at the container and this line: a new run begins a new shipment.
-            self._shipments.pop(shipment.container.id, None)
+        while not await shipment.run():
+            pass
+        # No await between the last look at the container and this line: a new run begins a new shipment.
+        self._shipments.pop(shipment.container.id, None)
 
     async def finish(self, container_id: str) -> None:
         """The log is about to be removed: wait a while for unsent lines."""
@@ -98,6 +99,7 @@ class LogShipper:
         if not task.done():
             log.warning("container removed before its log was sent container=%s", container_id[:12])
             await cancel_and_wait(task)
+        self._shipments.pop(container_id, None)
 
 
 class _Shipment:

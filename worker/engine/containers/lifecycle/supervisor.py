@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from api.errors import ShoalError
 from base.clock import NS
-from base.supervise import cancel_and_wait
+from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.lifecycle.restarts import RestartDecision, after_exit
@@ -51,7 +52,9 @@ class Supervisor:
     def watch(self, container: Container, process: Process) -> None:
         """Wait for the end of `process` in the background."""
         self._began(container)
-        self._deps.owner.spawn(self._watch(container, process), name=f"watch {container.id[:12]}")
+        self._deps.owner.supervise(
+            partial(self._watch, container, process), name=f"watch {container.id[:12]}", on_failure=OnFailure.RESTART
+        )
 
     async def _watch(self, container: Container, process: Process) -> None:
         while await process.next_oom():
@@ -123,8 +126,10 @@ class Supervisor:
 
     def restart_later(self, container: Container, delay_s: float) -> None:
         """Start the container again after a while. `call_off` cancels this."""
-        container.restart_task = self._deps.owner.spawn(
-            self._restart(container, delay_s), name=f"restart {container.id[:12]}"
+        container.restart_task = self._deps.owner.supervise(
+            partial(self._restart, container, delay_s),
+            name=f"restart {container.id[:12]}",
+            on_failure=OnFailure.RESTART,
         )
 
     async def _restart(self, container: Container, delay_s: float) -> None:

@@ -22,7 +22,7 @@ from typing import Any
 
 import msgspec
 
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from worker.engine.networks.dns import protocol
 from worker.engine.networks.dns.index import Found, NameIndex
 from worker.engine.networks.dns.protocol import Close, Listen, Refreshed, SetContainer, SetService, Sync, Update
@@ -60,7 +60,7 @@ class DnsProcess:
         loop.add_reader(self._daemon.fileno(), self._read_updates)
         if self._removals is not None:
             loop.add_reader(self._removals, self._read_removals)
-        self._owner.spawn(self._accept_handovers(), name="handover")
+        self._owner.supervise(self._accept_handovers, name="handover", on_failure=OnFailure.RESTART)
         await self._done.wait()
         await asyncio.gather(*(server.finish() for server in self._servers.values()))
 

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.dns.files import follow_resolver, host_servers
 from worker.engine.networks.model import SandboxRecord
@@ -35,7 +35,7 @@ class ResolverFiles:
     def start(self) -> None:
         """Start watching. Call this after all sandboxes are known: the host's servers may have changed while no daemon
         was running."""
-        self._owner.spawn(self._follow(), name="follow")
+        self._owner.supervise(self._follow, name="follow", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()

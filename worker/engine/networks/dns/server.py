@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from worker.engine.networks.dns.index import Found
 from worker.engine.networks.dns.responses import (
     MESSAGE_BYTES_MAX,
@@ -62,7 +62,7 @@ class DnsServer:
         self._waiting = 0
         self._clients = 0
         asyncio.get_running_loop().add_reader(udp.fileno(), self._read_datagram)
-        self._accepting = self._owner.spawn(self._accept(tcp), name="accept")
+        self._accepting = self._owner.supervise(partial(self._accept, tcp), name="accept", on_failure=OnFailure.RESTART)
 
     async def finish(self) -> None:
         """Leave new questions to another process that has the same sockets, and respond to the open ones."""

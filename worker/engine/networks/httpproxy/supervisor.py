@@ -25,7 +25,8 @@ from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import HttpListeners
 from api.types.usage import ProxyUsage, RequestCounts
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
+from base.taskhealth import busy
 from base.unprivileged import User
 from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
@@ -85,7 +86,7 @@ class HttpProxy:
         `usage`, and retried."""
         self._assignment = assignment
         if assignment is not None and self._monitor is None:
-            self._monitor = self._owner.spawn(self._run_monitor(), name="monitor")
+            self._monitor = self._owner.supervise(self._run_monitor, name="monitor", on_failure=OnFailure.RESTART)
         if self._adopted and assignment is None and self._monitor is None:
             return
         # In a task of its own: the caller is cancelled when its session ends, and that must not interrupt a command.
@@ -109,7 +110,8 @@ class HttpProxy:
                     await self._changed.wait()
             self._changed.clear()
             if self._assignment is not None:
-                await self._reconcile(check=True)
+                with busy():
+                    await self._reconcile(check=True)
 
     async def _reconcile(self, *, check: bool = False) -> None:
         async with self._lock:

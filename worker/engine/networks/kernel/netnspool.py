@@ -27,7 +27,7 @@ class NetnsPool:
 
     def __init__(self) -> None:
         self._pool = Pool("spare-netns", 1)
-        self._owner = TaskOwner("spare namespaces")
+        self._owner = TaskOwner("spare-namespaces")
         self._begun = 0
         """Namespaces that are being made."""
         self._ready: list[BinaryIO] = []

@@ -21,7 +21,7 @@ from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
 from api.wire.ipam import parse_address6
 from base.ids import short_id
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import model
 from worker.engine.networks.model import BRIDGE, EndpointRecord, NetworkRecord, SandboxRecord
@@ -227,8 +227,8 @@ class Attachments:
         if self._made and not self._coming and (idle := self._made - self._used()):
             self._made -= idle
             self._owner.spawn(self._unmake(idle), name="networks")
-        if self._surplus() and (self._returning is None or self._returning.done()):
-            self._returning = self._owner.spawn(self._give_back(), name="places")
+        if self._surplus() and self._returning is None:
+            self._returning = self._owner.supervise(self._give_back, name="places", on_failure=OnFailure.RESTART)
 
     def _used(self) -> set[str]:
         return {made.network_id for box in self._sandboxes() for made in box.endpoints}
@@ -247,6 +247,7 @@ class Attachments:
             except ShoalError as error:
                 log.info("failed to release network attachments, retrying reason=%s", error)
                 await asyncio.sleep(RETRY_S)
+        self._returning = None
 
     def _surplus(self) -> list[str]:
         if not self._state.standalone:

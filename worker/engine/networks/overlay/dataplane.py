@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from api.errors import ShoalError
 from api.types.dataplane import OverlayChange
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
+from base.taskhealth import busy
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.firewall.watch import RuleWatcher
 from worker.engine.networks.overlay.ingress import Ingress
@@ -58,8 +59,8 @@ class DataPlane:
             self._guard.open()
         except OSError as error:
             log.warning("deleted rules are found by the regular check only error=%s", error)
-        self._owner.spawn(self._keep(), name="reconciler")
-        self._owner.spawn(self._look(), name="firewalls")
+        self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._look, name="firewalls", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         """Stop watching. The kernel's state stays."""
@@ -135,11 +136,12 @@ class DataPlane:
             await asyncio.sleep(SETTLE_S)
             self._disturbed.clear()
             try:
-                if disturbed and not self._behind:
-                    await self._rules.check()
-                    await self._mesh.check()
-                else:
-                    await self.check(full=False)
+                with busy():
+                    if disturbed and not self._behind:
+                        await self._rules.check()
+                        await self._mesh.check()
+                    else:
+                        await self.check(full=False)
             except (ShoalError, OSError) as error:
                 log.error("failed to check the data plane error=%s", error)
                 self._behind = True

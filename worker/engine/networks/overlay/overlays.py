@@ -163,7 +163,7 @@ class Overlays:
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
-            self._removals[network.vni] = self._owner.spawn(removal, name=network.id)
+            self._removals[network.vni] = self._owner.spawn(removal, name=f"remove {network.id}")
         if change.complete and self._removals:  # also after the node has left the swarm: then nothing may be left
             await asyncio.wait(self._removals.values())
         return complete

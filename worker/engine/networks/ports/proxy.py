@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import ShoalError
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
+from base.taskhealth import busy
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.listenaddresses import listen_address, number
@@ -80,7 +81,7 @@ class PortProxy:
                 self._found.add(known)
         except ShoalError as error:
             log.error("failed to reconnect to the port proxy error=%s", error)
-        self._owner.spawn(self._follow(), name="follow")
+        self._owner.supervise(self._follow, name="follow", on_failure=OnFailure.RESTART)
 
     async def begin(self, published: Iterable[PublishedPort]) -> None:
         """Carry for these ports alone: containers may have ended without a daemon."""
@@ -130,9 +131,15 @@ class PortProxy:
             self._changed.clear()
             if not self._wanted and await self._changes_within(IDLE_S):
                 continue
-            if not await self._bring():
+            brought = False
+            try:
+                with busy():
+                    brought = await self._bring()
+            finally:
+                if not brought:
+                    self._changed.set()
+            if not brought:
                 await asyncio.sleep(AGAIN_S)
-                self._changed.set()
 
     async def _changes_within(self, seconds: float) -> bool:
         try:

@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from base.offload import Pool
-from base.supervise import TaskOwner, to_its_end
+from base.supervise import OnFailure, TaskOwner, to_its_end
+from base.taskhealth import busy
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.overlay.routing import Reachability
@@ -79,8 +80,8 @@ class Prober:
     def start(self) -> None:
         with suppress(OSError, ValueError):
             self.path_mtu = int(self._mtu_file.read_text())
-        self._owner.spawn(self._probe(), name="probes")
-        self._owner.spawn(self._publish(), name="verdicts")
+        self._owner.supervise(self._probe, name="probes", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._publish, name="verdicts", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()
@@ -115,7 +116,12 @@ class Prober:
         while True:
             await self._verdicts_changed.wait()
             self._verdicts_changed.clear()
-            await self._report(self._verdicts)
+            try:
+                with busy():
+                    await self._report(self._verdicts)
+            except BaseException:
+                self._verdicts_changed.set()  # for the restarted task
+                raise
 
     async def _update_paths(self) -> None:
         state, present = self._overlays.state, dict(self._overlays.generations)

@@ -29,7 +29,7 @@ class Releaser:
     def begin(self, record: SandboxRecord) -> None:
         """`finish` a whole sandbox in the background."""
         key = record.container_id, record.id
-        task = self._tasks[key] = self._owner.spawn(self.finish(record), name=f"leave-{record.id[:12]}")
+        task = self._tasks[key] = self._owner.spawn(self.finish(record), name=f"leave {record.id[:12]}")
         task.add_done_callback(lambda _: self._tasks.pop(key, None))
 
     async def finish(self, left: SandboxRecord, rest: SandboxRecord | None = None) -> None:

@@ -1,0 +1,187 @@
+"""The health of this process's background tasks: which fail, which are stalled, and which objects they skip.
+
+`base.supervise` registers every long-lived task here. A loop marks its work with `busy`, and the work on each object
+with `isolated`. `problems` is what `docker info`, `shoald doctor`, the metrics and the managers report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, Final
+
+log = logging.getLogger(__name__)
+
+STEADY_S: Final = 60.0
+"""A failure is reported for this long. One that recurs sooner continues a series."""
+STALL_S = 60.0
+"""Work that takes longer is reported as stalled."""
+RETRY_OBJECT_S: Final = 5
+"""When a loop should try an object again that `isolated` has skipped."""
+EXPECTED_MAX: Final = 4
+"""So many expected failures in a row are not reported."""
+ERROR_CHARS: Final = 300
+
+
+class OnFailure(StrEnum):
+    """What happens when a long-lived task raises, or is cancelled by anything but its owner."""
+
+    RESTART = "restart"
+    """Call the work again, with back-off. It must be able to start from whatever the failure left."""
+    EXIT = "exit"
+    """End the daemon with status 1, so that its service manager restarts it. Containers keep running."""
+
+
+class State(StrEnum):
+    FAILING = "failing"
+    STALLED = "stalled"
+
+
+@dataclass(frozen=True)
+class Problem:
+    task: str
+    state: State
+    error: str
+    seconds: float
+    """Since the first failure of the series, or since the work began."""
+    failures: int = 0
+    object_id: str = ""
+    """If set, the task skips this object and works on all others."""
+
+
+@dataclass
+class _Series:
+    """Failures that are less than `STEADY_S` apart."""
+
+    error: str
+    first_s: float
+    last_s: float
+    count: int = 1
+    expected: bool = False
+
+
+class Health:
+    """The record of one long-lived task."""
+
+    def __init__(self, name: str, on_failure: OnFailure) -> None:
+        self.name = name
+        self.on_failure = on_failure
+        self.attempt: asyncio.Task[Any] | None = None
+        """Runs the work; None during the back-off."""
+        self.starts = 0
+        self.busy_since: dict[object, float] = {}
+        self._failures: dict[str, _Series] = {}
+        """By object ID; the empty ID stands for the task itself."""
+
+    def failed(self, error: BaseException, object_id: str = "", *, expected: bool = False) -> int:
+        """Record and log a failure. Returns the length of its series."""
+        now, text = time.monotonic(), describe(error)
+        self._expire(now)
+        series = self._failures.get(object_id)
+        known = series is not None and series.error == text
+        if series is None:
+            series = self._failures[object_id] = _Series(text, now, now, expected=expected)
+        else:
+            series.error, series.last_s, series.count = text, now, series.count + 1
+            series.expected &= expected
+        subject = f"task={self.name}" + (f" object={object_id}" if object_id else "")
+        if expected and series.count <= EXPECTED_MAX:
+            log.debug("background task interrupted %s error=%s", subject, text)
+            return series.count
+        failure_counts[kind_of(self.name)] += 1
+        if not known and not expected:
+            log.error("background task failed %s", subject, exc_info=error)
+        elif series.count.bit_count() == 1:  # a task that always fails must not fill the log
+            log.error("background task keeps failing %s failures=%d error=%s", subject, series.count, text)
+        return series.count
+
+    def succeeded(self, object_id: str) -> None:
+        self._failures.pop(object_id, None)
+
+    def problems(self) -> list[Problem]:
+        now = time.monotonic()
+        self._expire(now)
+        found = [
+            Problem(self.name, State.FAILING, series.error, now - series.first_s, series.count, object_id)
+            for object_id, series in self._failures.items()
+            if not series.expected or series.count > EXPECTED_MAX
+        ]
+        busy_s = now - min(self.busy_since.values(), default=now)
+        return [*found, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else found
+
+    def _expire(self, now: float) -> None:
+        self._failures = {key: each for key, each in self._failures.items() if now - each.last_s < STEADY_S}
+
+
+supervised: Final[dict[Health, None]] = {}
+"""The long-lived tasks, in the order of their start."""
+failure_counts: Final[Counter[str]] = Counter()
+"""Failures since the process started, by `kind_of` the task."""
+current: Final[ContextVar[Health | None]] = ContextVar("supervised_task", default=None)
+_unsupervised: Final[dict[str, Health]] = {}
+"""Short tasks that have failed, by kind."""
+
+
+def kind_of(name: str) -> str:
+    """A task's name without its object: `containers/health` of `containers/health 0123abcd`."""
+    return name.partition(" ")[0]
+
+
+def describe(error: BaseException) -> str:
+    """One line that names the cause, also of an exception group."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")[:ERROR_CHARS]
+
+
+def report_failure(name: str, error: BaseException) -> None:
+    """Log and report the failure of work that is not supervised, or whose owner starts it again by itself."""
+    kind = kind_of(name)
+    health = _unsupervised.setdefault(kind, Health(name, OnFailure.RESTART))
+    health.name = name
+    health.failed(error)
+
+
+def problems() -> list[Problem]:
+    return [problem for health in (*supervised, *_unsupervised.values()) for problem in health.problems()]
+
+
+@contextmanager
+def busy() -> Iterator[None]:
+    """Around one round of a supervised loop. A round that takes longer than `STALL_S` is reported."""
+    health, key = current.get(), object()
+    if health is None:
+        yield
+        return
+    health.busy_since[key] = time.monotonic()
+    try:
+        yield
+    finally:
+        del health.busy_since[key]
+
+
+@dataclass
+class Outcome:
+    failed: bool = False
+
+
+@contextmanager
+def isolated(object_id: str) -> Iterator[Outcome]:
+    """Around a loop's work on one object. An exception ends the block and becomes that object's problem. If the
+    outcome has `failed`, the loop must try again after `RETRY_OBJECT_S`: a problem that does not recur is dropped."""
+    health, outcome = current.get(), Outcome()
+    try:
+        yield outcome
+    except Exception as error:  # noqa: BLE001 - `failed` logs it
+        outcome.failed = True
+        (health or Health("unsupervised", OnFailure.RESTART)).failed(error, object_id)
+    else:
+        if health is not None:
+            health.succeeded(object_id)
