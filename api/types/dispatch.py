@@ -91,6 +91,8 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """The resource usage of tasks, for the services that the last response named."""
     lease: bool = False
     """The node has exclusive tasks, and asks for a lease (`api.types.lease`)."""
+    compare: bool = False
+    """The node asks which of its tasks the leader counts as running."""
 
 
 class HeartbeatResponse(Record, frozen=True, kw_only=True):
@@ -101,6 +103,8 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     """Services whose task usage the next heartbeats must report."""
     lease: bool = False
     """The lease is granted."""
+    running: list[str] | None = None
+    """The IDs that `compare` asks for; None from managers of an older release."""
 
 
 class TaskStatusUpdate(Record, frozen=True, kw_only=True):

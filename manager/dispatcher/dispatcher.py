@@ -33,7 +33,7 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
     UpdateTaskStatusResponse,
 )
-from api.types.objects import Node, NodeDescription, NodeState, NodeStatus
+from api.types.objects import Node, NodeDescription, NodeState, NodeStatus, TaskState
 from api.types.usage import TaskUsage
 from api.types.volumeorders import VolumeOrders
 from base.clock import NS
@@ -236,7 +236,11 @@ class Dispatcher:
             period_ns=self._period_ns(),
             now_ns=self._store.clock.now_ns(),
             measure=self._measured_on(peer.node_id),
+            running=self._running_on(peer.node_id) if request.compare else None,
         )
+
+    def _running_on(self, node_id: str) -> list[str]:
+        return [task.id for task in self._store.view().tasks_on_node(node_id) if task.status.state is TaskState.RUNNING]
 
     async def update_status(self, request: UpdateTaskStatusRequest, peer: Peer) -> UpdateTaskStatusResponse:
         """Acknowledges when the statuses are durable."""

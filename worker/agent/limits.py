@@ -31,6 +31,8 @@ DESCRIBE_S = 5.0
 LAG_TOLERATED_S = 10.0
 """For this time, a complete assignment with a lower index than the last one is refused: it comes from a lagging
 manager. Later it counts, because the cluster may have been restored from a backup."""
+COMPARE_S = 30.0
+"""Period at which the node compares its running tasks with the leader's record of them."""
 REPORT_GATHER_S = 0.02
 """Statuses within this time travel together."""
 REPORT_PASSING_S = 0.2

@@ -39,7 +39,7 @@ from api.types.objects import NodeDescription
 from api.types.usage import NodeUsage
 from base.clock import NS, Clock
 from worker.agent.clockskew import ClockSeen, compared
-from worker.agent.limits import CALL_S, HEARTBEAT_EARLY, HEARTBEAT_MIN_S, HEARTBEAT_S, SESSION_START_S
+from worker.agent.limits import CALL_S, COMPARE_S, HEARTBEAT_EARLY, HEARTBEAT_MIN_S, HEARTBEAT_S, SESSION_START_S
 from worker.agent.logs import LogPublisher
 from worker.agent.tasks import TaskManager
 from worker.agent.taskstats import TaskStats
@@ -86,6 +86,8 @@ class Session:
         """Whether this session has told the tasks what to do. Before that, a lease could revive a replaced task."""
         self._acknowledge = asyncio.Event()
         """A heartbeat is due at once."""
+        self._compared_at = clock.monotonic()
+        self._disputed: set[str] = set()
         self.session_id = ""
 
     async def run(self, description: NodeDescription, previous: str) -> None:
@@ -131,8 +133,11 @@ class Session:
                     use=self._usage(),
                     tasks=usages,
                     lease=self._assigned and self._tasks.needs_lease(),
+                    compare=self._assigned and self._clock.monotonic() - self._compared_at >= COMPARE_S,
                 )
                 response = await heartbeats.call(request, timeout=CALL_S)
+                if response.running is not None:
+                    self._compare(response.running)
                 self.clock = compared(sent_ns, self._clock.now_ns(), response.now_ns)
                 self._set_period(response.period_ns)
                 if response.lease and self._tasks.lease is not None:
@@ -141,6 +146,15 @@ class Session:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
                         await self._acknowledge.wait()
+
+    def _compare(self, running: Sequence[str]) -> None:
+        """Raises Internal if the leader is wrong about a task twice in a row, which no message in transit explains.
+        The complete assignment of the next session corrects both sides."""
+        before, self._disputed = self._disputed, self._tasks.disputed(running)
+        self._compared_at = self._clock.monotonic()
+        if lasting := sorted(before & self._disputed):
+            log.warning("the leader and this node disagree about running tasks task_ids=%s", ",".join(lasting))
+            raise Internal("task states differ from the leader's")
 
     async def _receive(self) -> None:
         request = AssignmentsRequest(session_id=self.session_id)

@@ -57,6 +57,12 @@ class TaskManager:
         """The last recorded status of every task on this node."""
         return {task_id: item.status for task_id, item in self._tasks.items()}
 
+    def disputed(self, running: Collection[str]) -> set[str]:
+        """The tasks whose state here contradicts `running`, the tasks that the leader counts as running here."""
+        here = {task_id: item for task_id, item in self._tasks.items() if item.status.state is TaskState.RUNNING}
+        wanted = {task_id for task_id, item in here.items() if item.task.wanted and not item.retired}
+        return (set(running) - here.keys()) | wanted.difference(running)
+
     def needs_lease(self) -> bool:
         return any(not self._tasks[task_id].status.state.terminal for task_id in self._exclusive)
 
@@ -106,9 +112,8 @@ class TaskManager:
         Cancellation: the next complete assignment finishes the work.
         """
         self._refuse_lagging(message)
-        self._engine.dependencies.hold(
-            message.update_dependencies, message.remove_dependencies, complete=message.complete
-        )
+        dependencies = self._engine.dependencies
+        dependencies.hold(message.update_dependencies, (), complete=False)
         networks = await self._engine.apply_networks(network_change(message))
         wanted = {task.id: task for task in message.update_tasks}
         if message.complete and not self._strays_sought:
@@ -119,6 +124,8 @@ class TaskManager:
         changed = {task.id: self._merged(task) for task in wanted.values()}
         changed |= {task_id: replace(self._tasks[task_id], retired=True) for task_id in gone - wanted.keys()}
         await self._save_and_apply(changed)
+        # Only now: a task that is being prepared needs its secrets until it knows that it must stop.
+        dependencies.hold(message.update_dependencies, message.remove_dependencies, complete=message.complete)
         self._index, self._index_at = max(self._index, message.index), self._clock.monotonic()
         return networks
 
@@ -181,8 +188,10 @@ class TaskManager:
         known = self._tasks.get(task.id)
         if known is None:
             return AssignedTask(task=task, status=task.status, reported=True)
-        if known.retired:
-            return known  # removed tasks do not come back
+        # The managers' state goes back when one is restored from a backup. Then they need the status again.
+        known = replace(known, reported=known.reported and task.status.state >= known.status.state)
+        if known.retired:  # it does not run again, but now the managers wait for its end
+            return replace(known, task=replace(task, desired_state=TaskState.REMOVE), retired=False)
         # Nor does a stopped task run again: a new leader holds back the stop requests of the leader before.
         desired = max(task.desired_state, known.task.desired_state)
         return replace(known, task=replace(task, desired_state=desired))
@@ -191,6 +200,8 @@ class TaskManager:
         controller = self._controllers.get(item.task.id)
         if item.retired:
             self.reporter.forget(item.task.id)
+        elif not item.reported:
+            self.reporter.report(item.task.id, item.status)
         if controller is None:
             self._control(item)
         elif item.retired:

@@ -31,6 +31,8 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
+OBSERVE_S = 60.0
+"""A running container is observed again after this time, even if the engine has announced no change."""
 _INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT})
 """A request to stop the task interrupts these actions; all others are quick or must be finished."""
 
@@ -198,7 +200,7 @@ class Controller:
                 return
         if error is None:
             error = await self._perform(self._work(action, seen), interruptible=action in _INTERRUPTIBLE)
-        if error is None:
+        if error is None or (action is Action.PREPARE and self._ending.is_set()):
             return
         if action in (Action.PREPARE, Action.START):
             await self._fail(action, error)
@@ -227,7 +229,9 @@ class Controller:
             case Action.START:
                 await self._engine.start(seen.container_id)
             case Action.WAIT:
-                await self._engine.wait(seen.container_id)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(OBSERVE_S):
+                        await self._engine.wait(seen.container_id)
             case Action.STOP:
                 await self._engine.stop(seen.container_id, stop_grace_ns(self.task))
             case Action.REMOVE:

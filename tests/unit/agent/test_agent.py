@@ -309,3 +309,25 @@ async def test_a_node_on_a_slow_link_gets_its_session(world: World) -> None:
     async with slow_link(world.manager.addr, 0.3) as addr, world.up([addr]):
         await world.dispatcher.task_is("t1", S.RUNNING)
     assert len(world.dispatcher.sessions) == 1
+
+
+async def test_a_task_that_is_assigned_again_during_its_removal_is_reported_as_ended(world: World) -> None:
+    """A restored manager knows a task that the manager before it had deleted."""
+    running = replace(task("t1"), status=TaskStatus(state=S.RUNNING))
+    stopping, may_stop, stop = asyncio.Event(), asyncio.Event(), world.engine.stop
+
+    async def slow_stop(container_id: str, grace_ns: int) -> None:
+        stopping.set()
+        await may_stop.wait()
+        await stop(container_id, grace_ns)
+
+    world.engine.stop = slow_stop  # type: ignore[method-assign]
+    world.dispatcher.tasks = {"t1": task("t1")}
+    async with world.up():
+        await world.dispatcher.task_is("t1", S.RUNNING)
+        world.dispatcher.unassign("t1")
+        await stopping.wait()
+        world.dispatcher.assign(running)
+        await world.dispatcher.until(lambda: world.dispatcher.heartbeats[-1:] == [world.dispatcher.index])
+        may_stop.set()
+        await world.dispatcher.task_is("t1", S.SHUTDOWN)
