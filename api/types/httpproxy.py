@@ -54,6 +54,7 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     certificates: list[HostCertificate] = []
     acme_thumbprint: str = ""
     """Of the ACME account's public key. With it a node can answer every HTTP-01 challenge for `hosts`."""
+    priority: int = 0
 
 
 # --- stored by managers -----------------------------------------------------------------------------------------------
@@ -164,6 +165,8 @@ class RouteReport(Api, kw_only=True):
     """The sum over all proxies since their start; likewise the next."""
     errors: int
     """Responses with a status of 500 or above."""
+    unavailable: str = ""
+    """Why requests get a 503."""
 
 
 class ProxyReport(Api, kw_only=True):

@@ -27,6 +27,8 @@ PEERS_LEVEL = 3
 """The first level whose nodes have the peer channel."""
 HTTP_PROXY_LEVEL = 3
 """The first level whose nodes run the HTTP proxy and isolate its tasks, and whose managers have its tables."""
+HTTP_PRIORITY_LEVEL = 4
+"""The first level whose proxies choose among the services that have the same route."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

@@ -23,6 +23,8 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     error: str = ""
     services: dict[str, RequestCounts] = {}
     """By service id, since the start of the proxy's process."""
+    unreachable: list[str] = []
+    """The ids of the services whose tasks accepted no connection for the latest requests."""
 
 
 class NodeUsage(Record, frozen=True, kw_only=True):

@@ -19,7 +19,8 @@ PATH: Final = "shoal.http.path"
 TLS: Final = "shoal.http.tls"
 PROTOCOL: Final = "shoal.http.protocol"
 STICKY: Final = "shoal.http.sticky"
-NAMES: Final = (HOST, PORT, PATH, TLS, PROTOCOL, STICKY)
+PRIORITY: Final = "shoal.http.priority"
+NAMES: Final = (HOST, PORT, PATH, TLS, PROTOCOL, STICKY, PRIORITY)
 
 ACME: Final = "acme"
 INTERNAL: Final = "internal"
@@ -27,9 +28,12 @@ OFF: Final = "off"
 SECRET: Final = "secret:"
 
 CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
+HEALTH_PATH: Final = "/.well-known/shoal/health"
+WHERE_LABELS_BELONG: Final = "move the shoal.http labels under deploy in the stack file, or set them with --label"
 HOSTS_MAX: Final = 50
 """The certificates of a service reach a node in one message."""
 PATHS_MAX: Final = 20
+PRIORITY_MAX: Final = 1_000_000
 
 _DNS_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 HOST_PATTERN: Final = re.compile(rf"(?=.{{1,253}}\Z)(?:\*\.)?(?:{_DNS_LABEL}\.)*(?![0-9]+\Z){_DNS_LABEL}")
@@ -43,6 +47,7 @@ class HttpLabels(NamedTuple):
     backend: HttpBackend
     tls: str
     sticky: bool
+    priority: int
 
     @property
     def secret(self) -> str:
@@ -63,6 +68,11 @@ def of(labels: Mapping[str, str]) -> HttpLabels | None:
 def on_ingress(spec: ServiceSpec) -> bool:
     """Whether the service's tasks are on the ingress network: for published ports, or for the proxy."""
     return spec.on_mesh or of(spec.labels) is not None
+
+
+def is_misplaced(spec: ServiceSpec) -> bool:
+    """Whether only the containers have the label of a route."""
+    return HOST in spec.task_template.container_spec.labels and HOST not in spec.labels
 
 
 def replaces_task(task_labels: Mapping[str, str], spec: ServiceSpec) -> bool:
@@ -96,7 +106,13 @@ def check(spec: ServiceSpec) -> None:
 
 @lru_cache(maxsize=4096)
 def _parse(
-    host: str, port: str | None, path: str | None, tls: str | None, protocol: str | None, sticky: str | None
+    host: str,
+    port: str | None,
+    path: str | None,
+    tls: str | None,
+    protocol: str | None,
+    sticky: str | None,
+    priority: str | None,
 ) -> HttpLabels:
     hosts = _hosts(host)
     if port is None:
@@ -116,8 +132,11 @@ def _parse(
         raise InvalidArgument(f"invalid label {PROTOCOL}={protocol!r}: expected http, or h2c for gRPC")
     if sticky not in (None, "true", "false"):
         raise InvalidArgument(f"invalid label {STICKY}={sticky!r}: expected true or false")
+    rank = 0 if priority is None else whole(priority)
+    if rank is None or not 0 <= rank <= PRIORITY_MAX:
+        raise InvalidArgument(f"invalid label {PRIORITY}={priority!r}: expected a number from 0 to {PRIORITY_MAX}")
     backend = HttpBackend(port=number, h2c=protocol == "h2c")
-    return HttpLabels(hosts, _paths("/" if path is None else path), backend, tls, sticky == "true")
+    return HttpLabels(hosts, _paths("/" if path is None else path), backend, tls, sticky == "true", rank)
 
 
 def _hosts(text: str) -> tuple[str, ...]:

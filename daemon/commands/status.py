@@ -176,6 +176,8 @@ def route_lines(route: RouteReport | None) -> Iterator[str]:
         yield f"{', '.join(route.urls)} -> port {route.port}"
         yield from (f"certificate of {each.host} ({route.tls}): {_certificate(each)}" for each in route.certificates)
         yield f"{route.requests} requests, {route.errors} with status 5xx"
+        if route.unavailable:
+            yield f"requests get a 503: {route.unavailable}"
 
 
 def _certificate(certificate: CertificateReport) -> str:

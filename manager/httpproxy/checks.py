@@ -6,12 +6,13 @@ from collections.abc import Iterator
 
 from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import HttpConfig
-from api.types.objects import Service
+from api.types.levels import HTTP_PRIORITY_LEVEL
+from api.types.objects import Node, Service
 from api.types.swarm import PortConfig, ServiceSpec
 from api.wire import httplabels
-from api.wire.httplabels import HOST, PATH, TLS, HttpLabels
+from api.wire.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from manager.httpproxy import x509
-from manager.httpproxy.routes import config_of, routed_services
+from manager.httpproxy.routes import config_of, listeners_of, routed_services
 from manager.store.view import View
 
 _OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-port and --https-port"
@@ -34,7 +35,7 @@ def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> N
         return
     check_ports(view, config, except_service=service_id)
     for service, theirs in others:
-        _check_overlap(labels, theirs, service)
+        _check_overlap(view, labels, theirs, service)
     if labels.secret:
         _check_secret(view, labels, view.get(Service, service_id), now)
 
@@ -65,20 +66,26 @@ def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None 
             yield port
 
 
-def _check_overlap(labels: HttpLabels, theirs: HttpLabels, other: Service) -> None:
+def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Service) -> None:
     host = next((host for host in labels.hosts if host in theirs.hosts), None)
     if host is None:
         return
     if path := next((path for path in labels.paths if path in theirs.paths), None):
-        raise Conflict(
-            f"route {host}{path.rstrip('/')} is already in use by service '{other.spec.name}'. "
-            f"Choose another {HOST} or {PATH}"
-        )
+        in_use = f"route {host}{path.rstrip('/')} is already in use by service '{other.spec.name}'"
+        if labels.priority == theirs.priority:
+            raise Conflict(f"{in_use}. Choose another {HOST} or {PATH}, or take it over with a higher {PRIORITY}")
+        if old := _older_proxies(view):
+            raise Conflict(f"{in_use}, and the proxy on {', '.join(old)} ignores {PRIORITY}. Upgrade shoald there")
     if labels.tls != theirs.tls and httplabels.OFF not in (labels.tls, theirs.tls):
         raise Conflict(
             f"host {host} has one certificate, and service '{other.spec.name}' has {TLS}={theirs.tls} for it. "
             f"Use the same value, or set {TLS}={httplabels.OFF} on that service until both are changed"
         )
+
+
+def _older_proxies(view: View) -> list[str]:
+    described = (node.description for node in view.all(Node) if listeners_of(view, node) is not None)
+    return sorted(each.hostname for each in described if each is not None and each.level < HTTP_PRIORITY_LEVEL)
 
 
 def _check_secret(view: View, labels: HttpLabels, before: Service | None, now: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Final
 
 from api.types.httpproxy import (
@@ -13,11 +14,11 @@ from api.types.httpproxy import (
     ProxyReport,
     RouteReport,
 )
-from api.types.objects import Node, NodeState, Service
+from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from api.wire import httplabels
-from api.wire.httplabels import ACME, INTERNAL, OFF, SECRET, TLS, HttpLabels
+from api.wire.httplabels import ACME, INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
 from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services
@@ -60,7 +61,29 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         certificates=[_certificate(view, config, host, labels.tls, now) for host in labels.hosts if labels.tls != OFF],
         requests=sum(each.requests for each in counts),
         errors=sum(each.errors for each in counts),
+        unavailable=_unavailable(view, service, labels, usages),
     )
+
+
+def _unavailable(view: View, service: Service, labels: HttpLabels, usages: Mapping[str, NodeUsage]) -> str:
+    if not any(task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service.id)):
+        return "no task is running and healthy"
+    refused = _refused(view, service, labels, usages)
+    return refused and f"{refused}; {_listen_hint(labels)}"
+
+
+def _refused(view: View, service: Service, labels: HttpLabels, usages: Mapping[str, NodeUsage]) -> str:
+    ids = (key for key, usage in usages.items() if usage.http_proxy and service.id in usage.http_proxy.unreachable)
+    names = sorted(_name(node) for key in ids if (node := view.get(Node, key)) and node.status.state is NodeState.READY)
+    return f"no task accepts connections to port {labels.backend.port} from {', '.join(names)}" if names else ""
+
+
+def _listen_hint(labels: HttpLabels) -> str:
+    return f"check the label {PORT}, and that the program listens on 0.0.0.0:{labels.backend.port}"
+
+
+def _name(node: Node) -> str:
+    return (node.description.hostname if node.description is not None else "") or node.id
 
 
 def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
@@ -102,7 +125,7 @@ def _proxy_nodes(view: View) -> list[Node]:
 
 
 def _proxy(node: Node, usage: NodeUsage | None) -> ProxyReport:
-    name = (node.description.hostname if node.description is not None else "") or node.id
+    name = _name(node)
     if node.description is not None and not is_supported(node):
         return ProxyReport(node=name, state="failed", error="its release has no HTTP proxy. Upgrade shoald there")
     if usage is None or usage.http_proxy is None or node.status.state is not NodeState.READY:
@@ -127,6 +150,15 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
         if proxy.error:
             what = f"The HTTP proxy on {proxy.node} has failed"
             yield Problem(about="http", kind="node", id=node.id, name=proxy.node, what=what, why=proxy.error)
+    unreachable = {key for usage in usages.values() if usage.http_proxy for key in usage.http_proxy.unreachable}
+    for service in view.all(Service):
+        name, labels = service.spec.name, httplabels.of(service.spec.labels)
+        problem = partial(Problem, about="http", kind="service", id=service.id, name=name)
+        if httplabels.is_misplaced(service.spec):
+            why = f"{httplabels.HOST} is a label of its containers"
+            yield problem(what=f"{name} has no route", why=why, hint=httplabels.WHERE_LABELS_BELONG)
+        elif labels and service.id in unreachable and (why := _refused(view, service, labels, usages)):
+            yield problem(what=f"Requests for {name} get a 503", why=why, hint=_listen_hint(labels))
 
 
 def service_problems(view: View, service: Service, now: int) -> Iterator[Problem]:

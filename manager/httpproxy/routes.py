@@ -53,6 +53,7 @@ def route_of(view: View, service: Service, tasks: Iterable[Task]) -> HttpRoute |
         outdated_backends={task_id: backend for task_id, backend in own.items() if backend != labels.backend},
         tls=labels.tls != httplabels.OFF,
         sticky=labels.sticky,
+        priority=labels.priority,
         certificates=[_for_nodes(each) for each in stored if each is not None and each.pem],
         acme_thumbprint=config_of(view).acme_thumbprint if labels.tls == httplabels.ACME else "",
     )

@@ -43,6 +43,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
     ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
     ServiceLabel(httplabels.PREFIX, httplabels.check, level=3),
+    ServiceLabel(httplabels.PRIORITY, lambda spec: None, level=4),  # checked with the labels above
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
 )
 
@@ -70,6 +71,8 @@ def needed(labels: Mapping[str, str]) -> Need:
 def warnings(spec: ServiceSpec) -> list[str]:
     """About labels that are accepted, but do not do what the user may expect."""
     found = []
+    if httplabels.is_misplaced(spec):
+        found.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
     if error := cron.error_of(spec.labels):
         found.append(f"the swarm starts no scheduled runs of this service: {error}")
     if canary.CANARY in spec.labels and not canary.applies(spec):

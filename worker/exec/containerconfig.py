@@ -25,7 +25,7 @@ from api.types.genericresource import environment
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
-from api.wire import publishing, runoptions
+from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
 from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, INT64_MAX, MEMORY_BYTES_MIN
 
@@ -89,6 +89,9 @@ def endpoints(task: Task) -> dict[str, EndpointSettings]:
         if network_attachment.addresses
     }
     requested = {attachment.target: attachment for attachment in task.spec.networks}
+    if route := httplabels.of(task.labels):
+        for network_id in overlays.keys() - requested.keys():  # the ingress network
+            overlays[network_id].driver_opts = {httplabels.PORT: str(route.backend.port)}
     return overlays | {
         network.id: EndpointSettings(
             # The managers don't know these addresses, so only containers of this node find the service by its names.

@@ -131,6 +131,7 @@ function httpSection(route) {
     ["Routes", `${route.Urls.join(", ")} → port ${route.Port}`],
     ["TLS", route.TLS],
     ["Requests", `${route.Requests}, of which ${route.Errors} with status 5xx`],
+    ...(route.Unavailable ? [["Unavailable", route.Unavailable]] : []),
   ]), route.Certificates.length > 0 && table("Certificates", ["Host", "State", "Expires", "Next order", "Error"],
     route.Certificates.map((each) =>
       [each.Host, each.State, date(each.NotAfter), date(each.RetryAt || each.RenewsAt), each.Error])));

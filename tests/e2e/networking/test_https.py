@@ -84,6 +84,25 @@ def test_every_node_serves_https_through_a_rolling_update(lab: Lab) -> None:
         assert not [path for path in stored if key in path.read_bytes()]
 
 
+def test_a_program_that_listens_on_its_host_name_is_served_and_a_503_has_a_reason(lab: Lab) -> None:
+    cli(lab).ok("network", "create", "--driver=overlay", "own")
+    for name, address in (("next", "$(hostname -i)"), ("local", "127.0.0.1")):
+        script = f"touch /etc/index.html; exec httpd -f -p {address}:80 -h /etc"
+        options = ("--network=own", "--stop-signal=KILL", *labels(f"{name}.test", tls="off"))
+        Today(lab.socket("m1")).ok("service", "create", "-d", "--name", name, *options, "busybox", "sh", "-c", script)
+    for node in NODES:
+        wait_served(lab, node, "next.test")
+    reason = "requests get a 503: no task accepts connections to port 80 from w1"
+    until(
+        lambda: get(lab, "w1", "local.test").status == 503 and reason in shoald(lab, "status", "local"),
+        timeout_s=60,
+        what="the reason",
+    )
+    assert "Requests for local get a 503" in lab.run("m1", "shoald", "doctor").stdout
+    cli(lab).ok("service", "scale", "local=0")
+    until(lambda: "503: no task is running" in shoald(lab, "status", "local"), timeout_s=30, what="the other reason")
+
+
 @pytest.mark.thorough
 def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> None:
     for name in ("one", "two"):

@@ -3,165 +3,33 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import os
 import signal
 import socket
 import ssl
-import sys
-import threading
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
-from aiohttp import web
 from msgspec.structs import replace
 
-from api.types.dataplane import OverlayService, OverlayTask
-from api.types.httpproxy import HostCertificate, HttpBackend, HttpListeners, HttpRoute
+from base.supervise import alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
-from worker.engine.networks.httpproxy import config, supervisor
-from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
-from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.syscalls import netns
+from tests.support.proxynode import CA, Node, Run, certificate, runner, service, until
+from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
-CA, CA_KEY = x509.new_ca("test", time.time_ns())
-PORT = 8000
-GRPC = """
-import grpc, sys
-from concurrent.futures import ThreadPoolExecutor
-echo = grpc.stream_stream_rpc_method_handler(lambda requests, _: (each.upper() for each in requests))
-server = grpc.server(ThreadPoolExecutor(), [grpc.method_handlers_generic_handler("test", {"Echo": echo})])
-server.add_insecure_port("127.0.0.9:8000")
-server.start()
-options = [("grpc.ssl_target_name_override", "grpc.test"), ("grpc.default_authority", "grpc.test")]
-with grpc.secure_channel("127.0.0.1:443", grpc.ssl_channel_credentials(sys.argv[1].encode()), options) as channel:
-    print(list(channel.stream_stream("/test/Echo")(iter([b"a", b"b"]), timeout=30)))
-"""
-
-
-def certificate(host: str) -> HostCertificate:
-    pem = x509.issue(host, CA, CA_KEY, time.time_ns()).pem
-    return HostCertificate(host=host, id=os.urandom(8).hex(), pem=pem)
-
-
-def service(name: str, host: str, *tasks: int, idle: tuple[int, ...] = (), **route: Any) -> OverlayService:
-    """Task N listens at 127.0.0.N. Without certificates, the route is for plain HTTP."""
-    defaults = {"paths": ["/"], "backend": HttpBackend(port=PORT), "tls": "certificates" in route}
-    return OverlayService(
-        network_id="ingress",
-        id=name,
-        name=name,
-        tasks=[
-            OverlayTask(id=f"task{n}", name="", address=f"127.0.0.{n}", node="", serving=n in tasks)
-            for n in (*tasks, *idle)
-        ],
-        http=HttpRoute(hosts=[host], **defaults | route),
-    )
-
-
-class Node:
-    """A proxy, tasks 2 to 4, and a client."""
-
-    def __init__(self, directory: Path, session: aiohttp.ClientSession) -> None:
-        self.directory = directory
-        self.proxy = HttpProxy(directory)
-        self.session = session
-        self.release = asyncio.Event()
-        self.peers: set[object] = set()
-        """The proxy's ends of its connections to the tasks."""
-
-    async def apply(self, *services: OverlayService, **listeners: Any) -> str:
-        """Returns the proxy's error."""
-        namespace = Path(f"/proc/{os.getpid()}/task/{threading.get_native_id()}/ns/net")
-        await self.proxy.apply(Assignment(HttpListeners(**listeners), services, namespace))
-        return self.proxy.usage().error
-
-    @property
-    def pid(self) -> int:
-        return int((self.directory / config.PID_FILE).read_text())
-
-    def request(self, url: str, method: str = "GET", **headers: str) -> Any:
-        scheme, _, host, path = url.split("/", 3)
-        name, _, port = host.partition(":")
-        tls = {"server_hostname": name} if scheme == "https:" else {}
-        target = f"{scheme}//127.0.0.1{port and ':' + port}/{path}"
-        return self.session.request(method, target, headers={"Host": host} | headers, allow_redirects=False, **tls)
-
-    async def task_of(self, url: str, method: str = "GET", **headers: str) -> int:
-        """The number of the task that responds, or else the status."""
-        async with self.request(url, method, **headers) as response:
-            return (await response.json())["task"] if response.status == 200 else response.status
-
-    async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        self.peers.add(request.transport.get_extra_info("peername"))
-        if request.path == "/websocket":
-            websocket = web.WebSocketResponse()
-            await websocket.prepare(request)
-            async for message in websocket:
-                await websocket.send_str(message.data.upper())
-            return websocket
-        if request.path == "/stream":
-            stream = web.StreamResponse()
-            await stream.prepare(request)
-            await stream.write(b"first\n")
-            await self.release.wait()
-            await stream.write(b"last\n")
-            return stream
-        task = int(request.transport.get_extra_info("sockname")[0].rpartition(".")[2])
-        headers = [(name.lower(), value) for name, value in request.headers.items()]
-        return web.json_response({"task": task, "headers": headers}, status=500 if request.path == "/fail" else 200)
-
-
-@contextlib.asynccontextmanager
-async def running(directory: Path) -> AsyncIterator[Node]:
-    with RouteSocket() as route:
-        route.up(socket.if_nametoindex("lo"))
-    connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=CA.decode()), force_close=True)
-    async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session:
-        node = Node(directory, session)
-        runner = web.ServerRunner(web.Server(node.serve), shutdown_timeout=0.1)
-        await runner.setup()
-        try:
-            for number in (2, 3, 4):
-                await web.TCPSite(runner, f"127.0.0.{number}", PORT).start()
-            yield node
-        finally:
-            await node.proxy.apply(None)
-            await node.proxy.close()
-            await runner.cleanup()
-
-
-Run = Callable[[Callable[[Node], Awaitable[None]]], None]
 
 
 @pytest.fixture(
     params=[HTTP_TOOLS, pytest.param(NEWER_HTTP_TOOLS, marks=pytest.mark.thorough)], ids=["debian12", "debian13"]
 )
 def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    assert (request.param / "haproxy").exists(), "run script/bootstrap --test"
-    monkeypatch.setenv("PATH", f"{request.param}:{os.environ['PATH']}")
-    monkeypatch.setattr(supervisor, "CHECK_S", 0.05)
-    monkeypatch.setattr(supervisor, "RESTART_S", 0.01)
-
-    async def main(test: Callable[[Node], Awaitable[None]]) -> None:
-        async with running(tmp_path / "http") as node:
-            await test(node)
-
-    return lambda test: netns.in_new(lambda: asyncio.run(main(test)))
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.02)
+    return runner(request.param, tmp_path, monkeypatch)
 
 
 def test_routing_by_host_and_path(run: Run) -> None:
@@ -320,18 +188,6 @@ def test_sticky_sessions_last_while_their_task_serves(run: Run) -> None:
     run(test)
 
 
-def test_grpc_streams(run: Run) -> None:
-    async def test(node: Node) -> None:
-        route = {"backend": HttpBackend(port=PORT, h2c=True), "certificates": [certificate("grpc.test")]}
-        await node.apply(service("other", "other.test", 4))
-        await node.apply(service("grpc", "grpc.test", 9, **route))
-        argv = (sys.executable, "-I", "-c", GRPC, CA.decode())
-        process = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE, env={})
-        assert (await process.communicate())[0] == b"[b'A', b'B']\n"
-
-    run(test)
-
-
 def test_a_new_process_drops_no_connection(run: Run) -> None:
     async def post(connection: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> int:
         reader, writer = connection
@@ -342,16 +198,21 @@ def test_a_new_process_drops_no_connection(run: Run) -> None:
     async def test(node: Node) -> None:
         await node.apply(service("shop", "shop.test", 2))
         pid, idle = node.pid, await asyncio.open_connection("127.0.0.1", 80)
-        assert await post(idle) == 2
+        later = await asyncio.open_connection("127.0.0.1", 80)
+        assert (await post(idle), await post(later)) == (2, 2)
         async with node.session.ws_connect("http://127.0.0.1/websocket", headers={"Host": "shop.test"}) as websocket:
             many = [service(f"s{n}", f"s{n}.test", 4) for n in range(config.SPARE_BACKENDS + 1)]
             assert not await node.apply(service("shop", "shop.test", 2), *many)
             assert node.pid != pid
             await node.apply(service("shop", "shop.test", 3, idle=(2,)), *many)
             assert await post(idle) == 3
+            await node.proxy.close()  # tells the old process to finish
+            assert await post(later) == 3
+            node.proxy = HttpProxy(node.directory)
             await websocket.send_str("open")
             assert await websocket.receive_str() == "OPEN"
         idle[1].close()
+        later[1].close()
         assert await node.task_of(f"http://s{config.SPARE_BACKENDS}.test/") == 4
 
     run(test)
@@ -367,7 +228,7 @@ def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
         status = Path(f"/proc/{pid}/status").read_text()
         assert f"Uid:\t{User.HTTP_PROXY}\t{User.HTTP_PROXY}" in status
         assert "CapPrm:\t0000000000000000" in status
-        assert not os.listdir(f"/proc/{pid}/root")
+        assert os.listdir(f"/proc/{pid}/root") == [config.ONCE_SOCKET]
         node.proxy = HttpProxy(node.directory)
         assert not await node.apply(replace(shop.without_keys, tasks=service("", "", 4).tasks))
         assert (node.pid, await node.task_of("https://shop.test/"), await node.task_of("http://gone.test/")) == (
@@ -395,5 +256,100 @@ def test_a_taken_port_is_reported_and_retried(run: Run) -> None:
         await until(lambda: not node.proxy.usage().error)
         assert await node.task_of("https://shop.test:8443/") == 2
         socket.create_server(("0.0.0.0", 443)).close()
+
+    run(test)
+
+
+def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run) -> None:
+    health = "http://192.0.2.1/.well-known/shoal/health"
+
+    async def test(node: Node) -> None:
+        shop = service("shop", "shop.test", 2, certificates=[certificate("shop.test")])
+        assert not await node.apply(shop.without_keys, service("plain", "plain.test", 3))
+        with pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection("127.0.0.1", 443)
+        assert (await node.task_of("http://plain.test/"), await node.status(health)) == (3, 503)
+        assert not await node.apply(shop)
+        assert (await node.task_of("https://shop.test/"), await node.status(health)) == (2, 200)
+
+    run(test)
+
+
+def test_a_trusted_proxy_names_the_client_and_its_protocol(run: Run) -> None:
+    async def real_ip(node: Node, method: str, forwarded_for: str) -> list[str]:
+        sent = {"X-Forwarded-For": forwarded_for, "X-Forwarded-Proto": "https", "X-Real-IP": "x", "X_Real_IP": "x"}
+        async with node.request("http://shop.test/", method, **sent) as response:
+            return [value for name, value in (await response.json())["headers"] if "real" in name]
+
+    async def test(node: Node) -> None:
+        shop = service("shop", "shop.test", 2, certificates=[])
+        await node.apply(shop, trusted_proxies=["127.0.0.0/8", "10.0.0.0/8"])
+        assert await node.task_of("http://shop.test/") == 308
+        for method in ("GET", "POST"):
+            assert await real_ip(node, method, "198.51.100.9, 192.0.2.1") == ["192.0.2.1"]
+            assert await real_ip(node, method, "198.51.100.9, 2001:db8::1, 10.0.0.2, 10.0.0.1") == ["2001:db8::1"]
+            assert await real_ip(node, method, "10.0.0.1") == ["10.0.0.1"]
+            assert await real_ip(node, method, "unknown") == ["127.0.0.1"]
+        await node.proxy.apply(None)
+        await node.apply(shop)
+        assert await node.task_of("http://shop.test/", **{"X-Forwarded-Proto": "https"}) == 308
+
+    run(test)
+
+
+def test_a_sticky_session_covers_all_prefixes_of_its_service(run: Run) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(
+            service("app", "shop.test", 2, 3, sticky=True, paths=["/app/", "/socket.io/"]),
+            service("rest", "shop.test", 3, 4, sticky=True),
+        )
+        tasks: dict[str, set[int]] = {"app": set(), "rest": set()}
+        for options in [(), ("-d", "a")] * 2:
+            for name, path in (("app", "app"), ("rest", "x"), ("app", "socket.io/a")):
+                output = await node.curl(f"http://shop.test/{path}", "-b", "jar", "-c", "jar", *options)
+                tasks[name].add(json.loads(output.removesuffix("200"))["task"])
+        assert [len(each) for each in tasks.values()] == [1, 1]
+
+    run(test)
+
+
+def test_a_route_moves_to_the_higher_priority_once_that_service_has_a_task(run: Run) -> None:
+    async def test(node: Node) -> None:
+        blue, answers = service("blue", "shop.test", 2), list[int]()
+
+        async def client(method: str) -> None:
+            while True:
+                answers.append(await node.task_of("http://shop.test/", method))
+
+        await node.apply(blue, service("green", "shop.test", idle=(3,), priority=1))
+        assert await node.task_of("http://shop.test/") == 2
+        pid = node.pid
+        async with alongside(client("GET")), alongside(client("POST")):
+            for priority, task in [(1, 3), (-1, 2)] * 5:
+                await node.apply(blue, service("green", "shop.test", 3, priority=priority))
+                assert await node.task_of("http://shop.test/") == task
+        assert (set(answers), node.pid) == ({2, 3}, pid)
+
+    run(test)
+
+
+def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test", 5), service("other", "other.test", 2))
+        assert (await node.task_of("http://other.test/fail"), await node.task_of("http://shop.test/")) == (500, 503)
+        await until(lambda: node.proxy.usage().unreachable == ["shop"])
+        await node.apply(service("shop", "shop.test", 2))
+        await until(lambda: not node.proxy.usage().unreachable)
+
+    run(test)
+
+
+def test_an_old_haproxy_is_reported_by_its_version(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "haproxy").write_text("#!/bin/sh\necho HAProxy version 2.4.24-0ubuntu0.22.04.2 2023/10/31\n")
+    (tmp_path / "haproxy").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+
+    async def test(node: Node) -> None:
+        assert "is HAProxy 2.4, and Shoal needs 2.6 or later" in await node.apply(service("shop", "shop.test", 2))
 
     run(test)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.httpproxy import CONFIG_ID, HttpBackend, HttpCertificate, HttpConfig, HttpSettingsChange
-from api.types.objects import Endpoint, NodeDescription, Service
+from api.types.objects import Endpoint, Node, NodeDescription, Service
 from api.types.secret import DependencySpec
 from api.types.swarm import EndpointSpec, NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec
 from api.wire import httplabels
@@ -19,7 +19,9 @@ from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import settings, x509
-from manager.labels.validate import needed
+from manager.httpproxy.report import proxy_problems
+from manager.httpproxy.routes import route_of
+from manager.labels.validate import needed, warnings
 from manager.orchestrator.slots import is_dirty
 from tests.support import manager_networks as nets
 from tests.support.certificates import self_signed
@@ -76,6 +78,7 @@ def test_labels_are_normalized() -> None:
         ({"path": "/.well-known/acme-challenge"}, "is reserved"),
         ({"tls": "secret:"}, "expected acme"),
         ({"protocol": "grpc"}, "h2c for gRPC"),
+        *(({"priority": each}, "expected a number") for each in ("", "-1", "high", "9" * 30)),
         ({"sticky": "yes"}, "expected true or false"),
     ],
 )
@@ -115,6 +118,34 @@ async def test_a_route_has_one_service_also_after_a_rollback() -> None:
     await update(routed("api"))
     with pytest.raises(Conflict, match="service 'api'"):
         await update(routed(), roll_back=True)
+
+
+async def test_services_share_a_route_if_their_priorities_differ_and_all_proxies_know_them() -> None:
+    store, writes, _ = await api()
+    await writes.create_service(ops.CreateService(spec=routed()))
+    await nets.fill(store, replace(nets.node("w1", "192.168.0.1"), description=NodeDescription(hostname="w1", level=3)))
+    green = ops.CreateService(spec=routed("green", priority="1"))
+    with pytest.raises(Conflict, match=r"the proxy on w1 ignores shoal\.http\.priority"):
+        await writes.create_service(green)
+    await nets.fill(store, replace(store.view().get(Node, "w1"), description=NodeDescription(level=4)))
+    await writes.create_service(green)
+    with pytest.raises(Conflict, match=r"service 'green'.*a higher shoal\.http\.priority"):
+        await writes.create_service(ops.CreateService(spec=routed("third", priority="1")))
+    assert route_of(store.view(), store.view().service_named("green"), []).priority == 1
+    assert needed(green.spec.labels).level == 4
+
+
+async def test_labels_on_containers_are_reported() -> None:
+    store, writes, _ = await api()
+    task = spec().task_template
+    misplaced = replace(
+        spec(), task_template=replace(task, container_spec=replace(task.container_spec, labels=routed().labels))
+    )
+    await writes.create_service(ops.CreateService(spec=misplaced))
+    (problem,), (warning,) = proxy_problems(store.view(), {}), warnings(misplaced)
+    assert "under deploy" in problem.hint
+    assert "under deploy" in warning
+    assert not warnings(replace(misplaced, labels=routed().labels))
 
 
 async def test_the_proxy_and_a_service_do_not_share_a_port() -> None:

@@ -89,14 +89,14 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
             [
                 *extra,
                 *names.linked(record.endpoints),
-                *((address, own) for made in _where_found(record.endpoints) for address in made.addresses),
+                *((address, own) for made in where_found(record.endpoints) for address in made.addresses),
             ],
             without_ipv6=record.without_ipv6,
         )
     smallfiles.write(f"{record.directory}/hosts", text)
 
 
-def _where_found(endpoints: Sequence[EndpointRecord]) -> Sequence[EndpointRecord]:
+def where_found(endpoints: Sequence[EndpointRecord]) -> Sequence[EndpointRecord]:
     """Where other containers find this one. Programs tell their peers the address of their own host name, so the
     ingress network and the way out count only if there is nothing else."""
     meant = [made for made in endpoints if made.network_name != GATEWAY_NETWORK]

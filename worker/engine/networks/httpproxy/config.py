@@ -2,16 +2,23 @@
 
 The configuration has numbered backends that are all alike, and a map from routes to backends. HAProxy can change maps,
 servers and certificates while it runs, so a new route needs no new process while an unused backend is left.
+
+When a task closes a connection without a response, HAProxy tells the client that the request was not processed, and
+clients repeat it. It responds with 502 only if the request was the first on a client's HTTP/1 connection (2.6), or the
+first on the connection to the task (3.0). So requests that are not safe to repeat pass a second frontend, `once`, where
+both are always true. Its socket belongs to the newest process. gRPC calls bypass it, because HTTP/1 would lose their
+errors and cancellations.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Final
 
 from api.types.httpproxy import HttpListeners
+from api.wire.httplabels import HEALTH_PATH
 from worker.engine.networks.httpproxy.desired import Desired
 
 CONFIG: Final = "haproxy.cfg"
@@ -21,6 +28,16 @@ CERTIFICATE_DIRECTORY: Final = "certificates"
 ADMIN_SOCKET: Final = "admin.sock"
 PID_FILE: Final = "haproxy.pid"
 CHROOT: Final = "empty"
+ONCE: Final = "once"
+ONCE_SOCKET: Final = "once.sock"
+
+OLDEST_VERSION: Final = (2, 6)
+BUFFER_BYTES: Final = 76 * 1024
+"""All headers of a message must fit into one buffer: 64 KiB, and what HAProxy adds."""
+HEADERS_MAX: Final = 500
+UPLOAD_WINDOW_BYTES: Final = 1 << 20
+"""What an HTTP/2 client may send in one round trip."""
+TRUSTED_HOPS_MAX: Final = 4
 
 KEEP_ALIVE_S: Final = 75
 """Longer than the 60 s of common load balancers, so that they close an idle connection first."""
@@ -36,6 +53,9 @@ global
   hard-stop-after 24h
   stats socket unix@{admin_socket} mode 600 level admin
   stats timeout 1h
+  tune.bufsize {buffer_bytes}
+  tune.http.maxhdr {headers_max}
+  tune.h2.initial-window-size {upload_window_bytes}
   ssl-default-bind-options ssl-min-ver TLSv1.2 no-tls-tickets
   ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
 
@@ -59,36 +79,87 @@ defaults
   srvtcpka-cnt 4
 
 frontend web
+  maxconn {client_connections}
 {binds}
-  acl valid_host req.fhdr(host) -m reg '^[A-Za-z0-9._-]+(:[0-9]+)?$'
-  acl routed var(txn.route) -m found
+{find_route}
   acl challenge var(txn.route),field(3,|) -m str challenge
   acl token path -m reg '^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$'
   acl needs_tls var(txn.route),field(3,|) -m str tls
-  acl sticky var(txn.route),field(4,|) -m beg /
-  acl same_task srv_name,strcmp(txn.task) eq 0
+  acl prefixed var(txn.route),field(6,|) -m reg '^/.'
+  acl leaves_prefix path -i -m reg '{parent_segment}'
+  acl grpc req.fhdr(content-type) -m reg '^application/grpc($|[+;])'
   acl forwarded req.hdr(x-forwarded-for) -m found
   acl trusted {trusted}
+  acl encrypted ssl_fc
+  acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
 
-  http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)
-  http-request set-var-fmt(req.key) %[var(txn.host)]%[path]/
-  http-request set-var(txn.route) var(req.key),map_beg({routes}) if valid_host
-  http-request set-var-fmt(req.key) *.%[var(txn.host),field(2,.,0)]%[path]/ if !routed
-  http-request set-var(txn.route) var(req.key),map_beg({routes}) if !routed valid_host
+  http-request return status {health} if {{ path -m str {health_path} }}
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token
   http-request return status 404 content-type text/plain string "no route for this host and path\n" if !routed
   http-request return status 404 if challenge
-  http-request redirect code 308 location https://%[var(txn.host)]{https_port}%[pathq] if !{{ ssl_fc }} needs_tls
+  http-request return status 400 content-type text/plain string "the path has a .. segment\n" if prefixed leaves_prefix
 
   http-request del-header '^(forwarded$|x[-_]forwarded[-_]|x[-_]real[-_]ip$)' -m reg if !trusted
+{real_ip}
   http-request set-header X-Forwarded-For "%[req.fhdr(x-forwarded-for)], %[src]" if forwarded
 {forwarded}
+  http-request redirect code 308 location https://%[var(txn.host)]{https_port}%[pathq] if needs_tls !encrypted
 
-  http-request set-var(txn.task) 'req.fhdr(cookie),regsub("^.*?shoal_task=([0-9a-f]+).*$","\1")' if sticky
-  http-response add-header Set-Cookie "{cookie}; Secure" if sticky !same_task {{ ssl_fc }}
-  http-response add-header Set-Cookie "{cookie}" if sticky !same_task !{{ ssl_fc }}
-  use_backend %[var(txn.route),field(1,|)]
+  use_backend once unless METH_GET || METH_OPTIONS || grpc
+{use_route}
+
+backend once
+  option http-server-close
+  http-reuse never
+  retry-on conn-failure
+  timeout connect 10s
+  server once unix@/{once_socket}
+
+frontend once
+  bind unix@{chroot}/{once_socket} uid {user} mode 600
+  option http-server-close
+{find_route}
+  acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
+{use_route}
 """
+_FIND_ROUTE: Final = r"""
+  acl valid_host req.fhdr(host) -m reg '^[A-Za-z0-9._-]+(:[0-9]+)?$'
+  acl routed var(txn.route) -m found
+  acl untidy path -m sub // /./
+  acl same_route var(req.tidy_route),strcmp(txn.route) eq 0
+  http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)
+{literal}
+  http-request set-var(req.tidy_path) 'path,regsub("/([.]?/)+","/",g)' if untidy
+{tidy}
+  http-request set-path %[var(req.tidy_path)] if {{ var(req.tidy_route) -m found }} !same_route
+  http-request set-var(txn.route) var(req.tidy_route)
+"""
+"""The path is changed only if `//` or `/./` hides a prefix. Other paths may be keys of an object store."""
+_LOOK_UP: Final = """\
+  http-request set-var-fmt(req.key) %[var(txn.host)]%[{path}]/ if valid_host {when}
+  http-request set-var({route}) var(req.key),map_beg({routes}) if valid_host {when}
+  http-request set-var-fmt(req.key) *.%[var(txn.host),field(2,.,0)]%[{path}]/ if !{{ var({route}) -m found }} {when}
+  http-request set-var({route}) var(req.key),map_beg({routes}) if !{{ var({route}) -m found }} valid_host {when}
+"""
+_USE_ROUTE: Final = r"""
+  acl sticky var(txn.route),field(4,|) -m beg /
+  acl same_task srv_name,strcmp(txn.task) eq 0
+  acl to_task be_name -m reg ^b[0-9]
+  http-request set-var-fmt(req.cookies) "%[var(txn.route),field(5,|)]; %[req.fhdr(cookie)]" if sticky
+  http-request set-var(txn.task) 'var(req.cookies),regsub("^([^;]+);.*?[; ]\1=([0-9a-f]+).*$","\2")' if sticky
+  http-request set-var(txn.secure) 'str("; Secure")' if sticky encrypted
+  http-response add-header Set-Cookie "{cookie}" if sticky to_task !same_task
+  use_backend %[var(txn.route),field(1,|)]
+""".format(
+    cookie="%[var(txn.route),field(5,|)]=%[srv_name]; Path=%[var(txn.route),field(4,|)]; HttpOnly; SameSite=Lax"
+    "%[var(txn.secure)]"
+)
+_SEPARATOR: Final = r"[/\\]|%(25)*(2f|5c)"
+_PARENT_SEGMENT: Final = (
+    rf"({_SEPARATOR})([.]|%(25)*2e){{2}}($|{_SEPARATOR}|[;#]|%(25)*([01].|2[03]|3[bf]))|[\x00-\x20]"
+)
+"""Whatever a program may read as `..`: it may decode the path repeatedly, take a backslash for a slash, cut off
+parameters, or drop white space."""
 _FORWARDED: Final = {
     "X-Forwarded-For": "%[src]",
     "X-Real-IP": "%[src]",
@@ -120,11 +191,12 @@ def certificate_file(certificate_id: str) -> str:
 
 def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]:
     """The route map, without the services that have no backend in `backends`. A value is
-    `BACKEND|SERVICE|tls or plain|COOKIE PATH`, or `-|THUMBPRINT|challenge|-`."""
+    `BACKEND|SERVICE|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX`, or `-|THUMBPRINT|challenge|-`."""
     entries = {key: f"-|{thumbprint}|challenge|-" for key, thumbprint in desired.challenges.items()}
     for key, route in desired.routes.items():
         if backend := backends.get(route.service_id):
-            entries[key] = f"{backend}|{route.service_id}|{'tls' if route.tls else 'plain'}|{route.cookie_path or '-'}"
+            scheme, prefix = "tls" if route.tls else "plain", key[key.index("/") :]
+            entries[key] = "|".join((backend, route.service_id, scheme, *(route.cookie or ("-", "-")), prefix))
     return entries
 
 
@@ -144,7 +216,8 @@ def files(
     user: int,
     connections: int,
 ) -> dict[str, str]:
-    """The files of a new process, by name. `description` is returned by the process's `show info`."""
+    """The files of a new process, by name. `description` is returned by the process's `show info`. `connections`
+    includes those to the frontend `once`."""
     names = backend_names(len(desired.servers))
     backends = dict(zip(desired.servers, names, strict=False))
     servers = {backends[service_id]: each for service_id, each in desired.servers.items()}
@@ -171,6 +244,10 @@ def _frontend(
     binds += [f"  bind fd@{fd} ssl strict-sni crt-list {CERTIFICATES} alpn h2,http/1.1" for fd in https_fds]
     subnets = [ip_network(each) for each in listeners.trusted_proxies]
     trusted = " ".join(f"{type(each.network_address)(int(each.network_address))}/{each.prefixlen}" for each in subnets)
+    find_route = _FIND_ROUTE.format(
+        literal=_LOOK_UP.format(route="txn.route", path="path", routes=ROUTES, when=""),
+        tidy=_LOOK_UP.format(route="req.tidy_route", path="var(req.tidy_path)", routes=ROUTES, when="untidy"),
+    )
     return _TEMPLATE.format(
         description=description,
         user=user,
@@ -180,12 +257,31 @@ def _frontend(
         keep_alive_s=KEEP_ALIVE_S,
         binds="\n".join(binds),
         trusted=f"src {trusted}" if trusted else "always_false",
-        routes=ROUTES,
+        client_connections=connections * 2 // 3,
+        buffer_bytes=BUFFER_BYTES,
+        headers_max=HEADERS_MAX,
+        upload_window_bytes=UPLOAD_WINDOW_BYTES,
+        once_socket=ONCE_SOCKET,
+        find_route=find_route,
+        use_route=_USE_ROUTE,
+        parent_segment=_PARENT_SEGMENT,
+        health=200 if https_fds else 503,
+        health_path=HEALTH_PATH,
+        real_ip="\n".join(_real_ip(trusted)) if trusted else "",
         key_authorization="%[path,field(4,/)].%[var(txn.route),field(2,|)]",
         https_port="" if listeners.https_port == 443 else f":{listeners.https_port}",
         forwarded="\n".join(
             f"  http-request add-header {name} {value} unless {{ req.hdr({name}) -m found }}"
             for name, value in _FORWARDED.items()
         ),
-        cookie="shoal_task=%[srv_name]; Path=%[var(txn.route),field(4,|)]; HttpOnly; SameSite=Lax",
     )
+
+
+def _real_ip(trusted: str) -> Iterator[str]:
+    """The client is the last address in X-Forwarded-For that is not a trusted proxy. A client can forge the others."""
+    yield f"  acl behind_proxy var(req.client) -m ip {trusted}"
+    yield "  http-request set-var(req.client) src"
+    for hop in range(1, TRUSTED_HOPS_MAX + 1):
+        yield f"  http-request set-var(req.client) req.hdr_ip(x-forwarded-for,-{hop}) if behind_proxy"
+    yield "  http-request del-header '^x[-_]real[-_]ip$' -m reg if forwarded"
+    yield "  http-request add-header X-Real-IP %[var(req.client)] if forwarded"

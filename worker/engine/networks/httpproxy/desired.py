@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import NamedTuple
@@ -22,11 +22,16 @@ from api.wire.httplabels import CHALLENGE_PATH, HOST_PATTERN, PATH_PATTERN
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
 
 
+class Cookie(NamedTuple):
+    path: str
+    name: str
+
+
 class Route(NamedTuple):
     service_id: str
     tls: bool
-    cookie_path: str
-    """Empty without sticky sessions."""
+    cookie: Cookie | None
+    """For sticky sessions."""
 
 
 class Desired(msgspec.Struct):
@@ -45,16 +50,17 @@ class Desired(msgspec.Struct):
 def derive(services: Iterable[OverlayService], certificates: Container[str]) -> Desired:
     """`certificates`: the ids of those that this node has."""
     desired = Desired()
-    for service in sorted(services, key=lambda each: each.id):
+    for service in sorted(services, key=_precedence):
         route = service.http
         if route is None or not TOKEN.fullmatch(service.id):
             continue
         hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
+        paths = [path for path in route.paths if PATH_PATTERN.fullmatch(path)]
+        cookie = _cookie(service.id, paths) if route.sticky else None
         for host in hosts:
-            for path in filter(PATH_PATTERN.fullmatch, route.paths):
-                cookie_path = (path.rstrip("/") or "/") if route.sticky else ""
+            for path in paths:
                 if host + path not in desired.routes:
-                    desired.routes[host + path] = Route(service.id, route.tls, cookie_path)
+                    desired.routes[host + path] = Route(service.id, route.tls, cookie)
                     desired.servers[service.id] = {}
             if TOKEN.fullmatch(route.acme_thumbprint):
                 desired.challenges[host + CHALLENGE_PATH] = route.acme_thumbprint
@@ -68,6 +74,18 @@ def derive(services: Iterable[OverlayService], certificates: Container[str]) -> 
             else:
                 desired.idle_servers.add(name)
     return desired
+
+
+def _precedence(service: OverlayService) -> tuple[bool, int, str]:
+    """Among the services with the same route, the first one gets its requests."""
+    return not any(task.serving for task in service.tasks), -(service.http.priority if service.http else 0), service.id
+
+
+def _cookie(service_id: str, paths: Sequence[str]) -> Cookie:
+    """One cookie for all prefixes. If it needs a path that another service may have, it gets a name of its own."""
+    if len(paths) == 1 or "/" in paths:
+        return Cookie(min(paths, key=len).rstrip("/") or "/", "shoal_task")
+    return Cookie("/", f"shoal_task_{service_id[:12]}")
 
 
 @lru_cache(maxsize=32768)

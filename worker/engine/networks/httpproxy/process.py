@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import select
 import signal
 import socket
@@ -17,11 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from api.errors import Internal
-from api.types.usage import RequestCounts
 from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
 from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.desired import Desired
-from worker.engine.networks.httpproxy.runtimeapi import RuntimeApi
+from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
 
@@ -38,6 +38,7 @@ _SYSCTLS = {
 
 def launch(program: str, directory: Path, files: Mapping[str, str], fds: Sequence[int], namespace: Path) -> None:
     """Start HAProxy in a network namespace. Blocking. Raises Internal, OSError."""
+    _check_version(program)
     (directory / config.CHROOT).mkdir(mode=0o555, exist_ok=True)
     for name, text in files.items():
         (directory / name).write_text(text)
@@ -69,6 +70,16 @@ def launch(program: str, directory: Path, files: Mapping[str, str], fds: Sequenc
         lines = output.read_text(errors="replace").splitlines()
         reason = " ".join([line for line in lines if "ALERT" in line] or lines)
         raise Internal(f"{program} exited with status {status}: {reason[:500]}")
+
+
+def _check_version(program: str) -> None:
+    """An older version would only report an unknown keyword."""
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        done = subprocess.run([program, "-v"], capture_output=True, env={"PATH": os.defpath}, timeout=START_S)
+        found = re.search(rb"version (\d+)\.(\d+)", done.stdout)
+        if found and (version := (int(found[1]), int(found[2]))) < config.OLDEST_VERSION:
+            has, needs = (".".join(map(str, each)) for each in (version, config.OLDEST_VERSION))
+            raise Internal(f"{program} is HAProxy {has}, and Shoal needs {needs} or later. Upgrade it on this node")
 
 
 class HaproxyProcess:
@@ -137,7 +148,7 @@ class HaproxyProcess:
         self._servers = await self.api.servers()
         self._certificates = await self.api.certificates()
         used = {*config.backends_in(self._routes).values(), *(backend for backend, _ in self._servers)}
-        counts = await self.api.counts()
+        counts = await self.api.counters()
         self._unused = [name for name in reversed(counts) if name not in used and not counts[name].requests]
         loop = asyncio.get_running_loop()
 
@@ -180,9 +191,9 @@ class HaproxyProcess:
         finally:
             self.close()
 
-    async def counts(self) -> dict[str, RequestCounts]:
+    async def counters(self) -> dict[str, Counters]:
         """By service id, for services that have had a request."""
-        counts = await self.api.counts()
+        counts = await self.api.counters()
         return {
             service: counts[name] for service, name in config.backends_in(self._routes).items() if counts[name].requests
         }
@@ -201,9 +212,11 @@ class HaproxyProcess:
             for name, target in targets.items()
         }
         await self._enable_servers(servers)
-        await self._disable_servers(servers, desired.idle_servers)
-        await self._add_certificates(desired.certificates)
-        await self._write_routes(config.map_entries(desired, backends))
+        try:
+            await self._add_certificates(desired.certificates)
+            await self._write_routes(config.map_entries(desired, backends))
+        finally:  # tasks leave the proxy even if it refuses a certificate
+            await self._disable_servers(servers, desired.idle_servers)
         await self._remove_certificates(desired.certificates)
         return desired.servers.keys() <= backends.keys()
 

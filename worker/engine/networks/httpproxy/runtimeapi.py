@@ -6,9 +6,9 @@ import asyncio
 import csv
 import os
 from pathlib import Path
+from typing import NamedTuple
 
 from api.errors import Internal
-from api.types.usage import RequestCounts
 from worker.engine.networks.httpproxy import config
 
 RESPONSE_S = 10.0
@@ -16,6 +16,18 @@ RESPONSE_BYTES = 64 << 20
 _PROMPT = b"\n> "
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
+
+
+class Counters(NamedTuple):
+    """Of a backend."""
+
+    requests: int
+    errors: int
+    """Responses with a status of 500 or above."""
+    answered: int
+    """The other responses."""
+    unconnected: int
+    """Requests for which no task accepted a connection."""
 
 
 class RuntimeApi:
@@ -77,15 +89,21 @@ class RuntimeApi:
     async def servers(self) -> dict[tuple[str, str], bool]:
         """Whether each server is enabled, by backend and name."""
         rows = (line.split() for line in (await self.request("show servers state")).splitlines())
-        return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in rows if len(row) > 6 and row[0] != "#"}
+        tasks = (row for row in rows if len(row) > 6 and row[0] != "#" and row[1] != config.ONCE)
+        return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in tasks}
 
     async def certificates(self) -> set[str]:
         lines = (await self.request(f"show ssl crt-list {config.CERTIFICATES}")).splitlines()
         return {Path(line.split()[0]).stem for line in lines if line.startswith(config.CERTIFICATE_DIRECTORY + "/")}
 
-    async def counts(self, backend: str = "-1") -> dict[str, RequestCounts]:
-        """By backend; by default of all."""
-        rows = csv.reader((await self.request(f"show stat {backend} 2 -1")).splitlines())
-        header = next(rows)
-        requests, errors = header.index("stot"), header.index("hrsp_5xx")
-        return {row[0]: RequestCounts(int(row[requests] or 0), int(row[errors] or 0)) for row in rows if row}
+    async def counters(self) -> dict[str, Counters]:
+        """By backend."""
+        rows = csv.DictReader((await self.request("show stat -1 2 -1")).removeprefix("# ").splitlines())
+        return {row["pxname"]: _counters(row) for row in rows if row["pxname"] != config.ONCE}
+
+
+def _counters(row: dict[str, str]) -> Counters:
+    def total(*names: str) -> int:
+        return sum(int(row[name] or 0) for name in names)
+
+    return Counters(total("stot"), total("hrsp_5xx"), total("hrsp_2xx", "hrsp_3xx", "hrsp_4xx"), total("econ"))

@@ -32,6 +32,7 @@ from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
 from worker.engine.networks.httpproxy.desired import Desired, derive
 from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
+from worker.engine.networks.httpproxy.runtimeapi import Counters
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,8 @@ CHECK_S = 2.0
 RESTART_S = 0.2
 """The least time between two checks, for a process that keeps crashing."""
 BACKLOG = 4096
-CONNECTIONS_MAX = 50_000
+CONNECTIONS_MAX = 75_000
+"""Two thirds of them are for clients."""
 _ADDRESSES = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
 
 
@@ -72,14 +74,17 @@ class HttpProxy:
         """Processes that may get one more request on each idle connection, and until when."""
         self._error = ""
         self._retry_s = 0.0
-        self._counts: dict[str, RequestCounts] = {}
+        self._counters: dict[str, Counters] = {}
+        self._unreachable: dict[str, dict[str, str]] = {}
+        """By service id: the servers that have accepted no connection."""
 
     def usage(self) -> ProxyUsage | None:
         """None on a node that should run no proxy."""
         if self._assignment is None:
             return None
         error = self._error or next(iter(self._certificates.rejected.values()), "")
-        return ProxyUsage(error=error, services=self._counts)
+        counts = {service: RequestCounts(each.requests, each.errors) for service, each in self._counters.items()}
+        return ProxyUsage(error=error, services=counts, unreachable=sorted(self._unreachable))
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
@@ -160,12 +165,15 @@ class HttpProxy:
             self._desired = derive(assignment.services, self._certificates.ids)
             complete = await self._update_processes()
         program = _program()
-        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino)
+        # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
+        # if the connection is refused, but not if the handshake fails.
+        https = bool(self._desired.certificates) or all(each.pem for each in certificates)
+        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https)
         signature = config.signature(assignment.listeners, *facts)
         if not complete or self._current is None or self._current.signature != signature:
             if time.monotonic() < self._retry_s:
                 return
-            await self._start(program, assignment, signature)
+            await self._start(program, assignment, signature, https=https)
         self._error = ""
 
     async def _update_processes(self) -> bool:
@@ -192,10 +200,20 @@ class HttpProxy:
 
     async def _read_counts(self, process: HaproxyProcess) -> None:
         try:
-            self._counts = await process.counts()
+            counters = await process.counters()
         except OSError as error:
             await self._kill_current(error)
             self._changed.set()
+            return
+        servers = self._desired.servers
+        self._unreachable = {key: each for key, each in self._unreachable.items() if servers.get(key) == each}
+        for service, now in counters.items():
+            before = self._counters.get(service, Counters(0, 0, 0, 0))
+            if now.answered > before.answered:
+                self._unreachable.pop(service, None)
+            elif now.unconnected > before.unconnected and servers.get(service):
+                self._unreachable[service] = servers[service]
+        self._counters = counters
 
     async def _kill_current(self, error: OSError) -> None:
         process, self._current = self._current, None
@@ -203,9 +221,9 @@ class HttpProxy:
             log.error("restarting the HTTP proxy pid=%d error=%r", process.pid, error)
             await process.kill()
 
-    async def _start(self, program: str, assignment: Assignment, signature: str) -> None:
+    async def _start(self, program: str, assignment: Assignment, signature: str, *, https: bool) -> None:
         listeners, previous = assignment.listeners, self._current
-        http_fds, https_fds = self._listen(listeners.http_port), self._listen(listeners.https_port)
+        http_fds, https_fds = self._listen(listeners.http_port), self._listen(listeners.https_port) if https else []
         fds = [*http_fds, *https_fds]
         _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         files = config.files(
@@ -220,8 +238,8 @@ class HttpProxy:
         await asyncio.to_thread(launch, program, self._directory, files, fds, assignment.namespace)
         if previous is not None:
             await self._retire(previous)
-        self._close_sockets(keep=(listeners.http_port, listeners.https_port))
-        self._current, self._counts = HaproxyProcess.find(self._directory), {}
+        self._close_sockets(keep=(listeners.http_port, listeners.https_port) if https else (listeners.http_port,))
+        self._current, self._counters = HaproxyProcess.find(self._directory), {}
         if self._current is None:
             raise Internal(f"{program} exited right after its start")
         try:
@@ -229,7 +247,7 @@ class HttpProxy:
         except OSError as error:
             await self._kill_current(error)
             raise
-        log.info("HTTP proxy started pid=%d routes=%d", self._current.pid, len(self._desired.routes))
+        log.info("HTTP proxy started pid=%d routes=%d https=%s", self._current.pid, len(self._desired.routes), https)
 
     async def _retire(self, process: HaproxyProcess) -> None:
         try:
@@ -249,7 +267,7 @@ class HttpProxy:
                 await process.kill()
             await asyncio.to_thread(shutil.rmtree, self._directory)
         self._certificates = CertificateFiles(self._directory)
-        self._error, self._retry_s, self._counts = "", 0.0, {}
+        self._error, self._retry_s, self._counters, self._unreachable = "", 0.0, {}, {}
 
     def _listen(self, port: int) -> list[int]:
         """The descriptors of a port's sockets. Raises Internal."""

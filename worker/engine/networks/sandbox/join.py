@@ -27,6 +27,7 @@ from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.ports import mapper as port_mapper
+from worker.engine.networks.sandbox import httpport
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
 from worker.engine.networks.sandbox.release import Releaser
@@ -82,6 +83,8 @@ class Joiner:
                 await self._deps.kernel.unpublish(led_away, keeping=record.published)
             await self._deps.kernel.publish(new.published)
             await self._overlays.settle(record)
+            if before is None:
+                await httpport.redirect(record)
             await self._name(record, before)
         except BaseException as error:
             await self.leave(record, before)

@@ -1,0 +1,57 @@
+"""Lets the HTTP proxy reach a program that listens only on the address of its host name.
+
+That address is on the task's own network, while the proxy connects to the task's address on the ingress network. A rule
+in the task's namespace redirects those connections, only for the route's port, and only if nothing listens for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from ipaddress import ip_network
+from pathlib import Path
+
+from api.errors import Internal
+from api.wire import httplabels
+from base.text import whole
+from worker.engine.networks.dns.files import where_found
+from worker.engine.networks.firewall import quote
+from worker.engine.networks.kernel.nft import apply_here
+from worker.engine.networks.model import SandboxRecord
+from worker.engine.syscalls import netns
+
+log = logging.getLogger(__name__)
+
+TABLE = "shoal_http_port"
+
+
+def rules(record: SandboxRecord) -> str:
+    """The table; empty if the container needs none."""
+    ingress = next((made for made in record.endpoints if made.ingress), None)
+    port = whole(ingress.driver_options.get(httplabels.PORT, "")) if ingress is not None else None
+    own = next((made.address for made in where_found(record.endpoints) if made.address), "")
+    if ingress is None or not port or own == ingress.address:
+        return ""
+    subnet = ip_network(f"{ingress.address}/{ingress.prefix_len}", strict=False)
+    from_proxy = f"ip saddr {subnet} ip daddr {quote.address(ingress.address)} tcp dport {port}"
+    return "\n".join(
+        (
+            f"table ip {TABLE} {{",
+            "  chain prerouting { type nat hook prerouting priority -100; policy accept;",
+            f"    {from_proxy} socket transparent 0 accept",  # matches if a socket listens
+            f"    {from_proxy} dnat to {quote.address(own)}",
+            "  }",
+            "}",
+        )
+    )
+
+
+async def redirect(record: SandboxRecord) -> None:
+    """For a container that starts. Most programs need no rule, so a kernel without nft_socket fails no task."""
+    if table := rules(record):
+        try:
+            await asyncio.to_thread(netns.call, Path(record.netns), lambda: apply_here(table))
+        except Internal as error:
+            log.warning(
+                "the HTTP proxy cannot reach a task's own address container=%s error=%s", record.container_name, error
+            )
