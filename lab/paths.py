@@ -20,6 +20,8 @@ HTTP_TOOLS = TOOLS / "http/launchers"
 """haproxy, pebble and wrk of Debian 12. Engines on lab hosts find this haproxy."""
 NEWER_HTTP_TOOLS = TOOLS / "newer-http/launchers"
 """haproxy of Debian 13."""
+NEWER_RSYNC = TOOLS / "newer-rsync/launchers"
+"""rsync of Debian 13."""
 VENV_BIN = Path(sys.prefix) / "bin"
 
 # Unix socket paths stay under 108 bytes: keep these short.

@@ -22,6 +22,8 @@ class ServeOrder(Record, frozen=True, kw_only=True):
     """For a standby: how long the containers may be frozen. 0: for a move."""
     final: bool = False
     """The tasks have stopped, and no container may mount the volumes."""
+    interval_ns: int = 0
+    """Of the standby."""
 
 
 class TransferOrder(Record, frozen=True, kw_only=True):

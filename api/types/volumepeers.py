@@ -27,7 +27,13 @@ class PassRequest(Record, frozen=True, kw_only=True):
     """Of the leader's `ServeOrder`."""
     mode: Mode
     since: int | None = None
-    """`Manifest.started_at` of the last live pass; 0: unknown; None: the target has no files yet."""
+    """Only from release 0.2.0: `Manifest.started_at` of the last live pass; 0: unknown; None: it has no files yet."""
+    indexed: bool = False
+    """The target compares checksums (`worker.volumes.checksums`)."""
+    reread: bool = False
+    """Also read the files that seem unchanged."""
+    reflinks: list[str] = []
+    """Volumes whose files a local target shares with the source, so changed large files need no checksum."""
 
 
 class VolumeInfo(Record, frozen=True, kw_only=True):
@@ -40,13 +46,15 @@ class VolumeInfo(Record, frozen=True, kw_only=True):
 
 
 class Manifest(Record, frozen=True, kw_only=True):
-    """The first response to a pass. For each volume, the changed paths and a run of rsync follow."""
+    """The first response to a pass. For each volume, its index and a run of rsync follow."""
 
     volumes: list[VolumeInfo]
     owner: tuple[int, int] = (0, 0)
     """The host's IDs of the containers' root user."""
     started_at: int = 0
     """By the source's clock. Every later write changes a file's ctime to a later time."""
+    indexed: bool = False
+    """False from release 0.2.0, which sends no indexes."""
 
 
 class PassResult(Record, frozen=True, kw_only=True):

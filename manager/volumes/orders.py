@@ -93,7 +93,9 @@ def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orde
         orders[node_id].standbys.append(order)
     if refreshes:
         limit = min(duration_of(service.spec.labels, MAX_FREEZE) for service, _ in services_of(view, volume_set))
-        serve = ServeOrder(id=volume_set.id, peer=state.target, volumes=volume_set.volumes, max_freeze_ns=limit)
+        serve = ServeOrder(
+            id=volume_set.id, peer=state.target, volumes=volume_set.volumes, max_freeze_ns=limit, interval_ns=interval
+        )
         orders[volume_set.node_id].serve.append(serve)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from api.errors import Conflict, Forbidden, ShoalError
+from api.errors import Conflict, Forbidden, InvalidArgument, ShoalError
 from api.rpc.swarm_methods import MANAGER, VOLUMES_REPORT
 from api.types.objects import Task
 from api.types.volumeorders import ServeOrder, VolumeOrders, VolumeReport
@@ -26,10 +26,11 @@ from worker.volumes.backups import TEMPORARY
 from worker.volumes.copies import STANDBY
 from worker.volumes.jobs import RETRY_S, Jobs, is_old, message_of
 from worker.volumes.node import NodeVolumes
-from worker.volumes.source import permits, serve_pass
+from worker.volumes.source import Source, permits
 
 log = logging.getLogger(__name__)
 
+REQUEST_WAIT_S = 30.0
 ORDER_WAIT_S = 10.0
 """A peer may get its order before this node gets the matching one."""
 
@@ -54,6 +55,8 @@ class VolumeAgent:
         self._owner = TaskOwner("volumes")
         self._running: dict[Hashable, asyncio.Task[None]] = {}
         self._finishing: dict[str, asyncio.Event] = {}
+        self._sources: dict[str, Source] = {}
+        """By the ID of a `ServeOrder`."""
 
     async def run(self) -> None:
         store = self._volumes.local.store
@@ -73,6 +76,7 @@ class VolumeAgent:
         self._changed.set()
         self._changed = asyncio.Event()
         self._finishing = {each.id: self._finishing.get(each.id) or asyncio.Event() for each in orders.transfers}
+        self._sources = {each.id: self._sources.get(each.id) or Source(self._volumes.local) for each in orders.serve}
         for order in orders.transfers:
             if order.phase is Phase.FINISHING:
                 self._finishing[order.id].set()
@@ -118,14 +122,18 @@ class VolumeAgent:
     # --- other nodes --------------------------------------------------------------------------------------------
 
     async def _serve_read(self, stream: PeerStream) -> None:
-        request = await stream.receive(PassRequest)
+        try:
+            async with asyncio.timeout(REQUEST_WAIT_S):
+                request = await stream.receive(PassRequest)
+        except TimeoutError:
+            raise InvalidArgument("no request has arrived") from None
         with suppress(TimeoutError):
             async with asyncio.timeout(ORDER_WAIT_S):
                 while self._permission(stream, request) is None:
                     await self._changed.wait()
         if (order := self._permission(stream, request)) is None:
             raise Forbidden(f"the leader has not named node {stream.peer.node_id} for this copy")
-        serving = serve_pass(stream, request, order, self._volumes.local)
+        serving = self._sources[order.id].serve_pass(stream, request, order)
         async with alongside(serving) as served, alongside(self._withdrawn(stream, request)) as withdrawn:
             await asyncio.wait((served, withdrawn), return_when=asyncio.FIRST_COMPLETED)
             if not served.done():

@@ -12,25 +12,24 @@ import logging
 import socket
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError, Unavailable
-from api.rpc.server import Subject
 from api.types.volumeorders import BackupOrder, Repository, ServeOrder, VolumeReport
-from api.types.volumepeers import Mode, PassRequest, RestoreOrder, Snapshot
+from api.types.volumepeers import Mode, RestoreOrder, Snapshot
 from api.wire.volumenames import old_copy_name
 from base import faultpoint
 from base.ids import swarm_id
-from base.supervise import alongside, to_its_end
+from base.supervise import to_its_end
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.options import check_name
-from worker.peers.stream import CHUNK_BYTES, PeerStream
 from worker.volumes.copies import Copies
+from worker.volumes.filesystems import flush, has_reflinks, require_space
 from worker.volumes.local import OLD_COPY_LABEL, LocalVolumes
-from worker.volumes.replica import Replica, require_space
+from worker.volumes.replica import Replica
 from worker.volumes.restic import Restic
-from worker.volumes.source import flush, serve_pass
+from worker.volumes.source import Source
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +56,10 @@ class Backups:
         copy_id = f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
         serve = ServeOrder(id=order.id, peer="", volumes=order.volumes, max_freeze_ns=order.max_freeze_ns)
         async with self._temporary(copy_id) as directory:
-            replica = Replica(directory, order.id, lambda: self._loopback(serve), self._local.store.owner)
+            source = Source(self._local)
+            replica = Replica(directory, order.id, lambda: source.connect(serve), self._local.store.owner)
+            if await asyncio.to_thread(has_reflinks, directory):
+                replica.originals = {name: source.tree(name) for name in order.volumes}
             copying(replica)
             await replica.describe()
             await replica.converge(durable=False)
@@ -96,25 +98,6 @@ class Backups:
             finally:
                 await to_its_end(self._copies.remove(copy_id))
 
-    @asynccontextmanager
-    async def _loopback(self, order: ServeOrder) -> AsyncIterator[PeerStream]:
-        """A stream to this node as the source, so a local copy works as any other."""
-
-        async def serve(stream: PeerStream, writer: asyncio.StreamWriter) -> None:
-            with closing(writer):
-                try:
-                    await serve_pass(stream, await stream.receive(PassRequest), order, self._local)
-                except ShoalError as error:
-                    with suppress(ShoalError):
-                        await stream.fail(error)
-                await asyncio.Event().wait()
-
-        ours, theirs = [await asyncio.open_connection(sock=each, limit=CHUNK_BYTES) for each in socket.socketpair()]
-        here = Subject(socket.gethostname(), "", "")
-        with closing(ours[1]), closing(theirs[1]):
-            async with alongside(serve(PeerStream(*theirs, here), theirs[1])):
-                yield PeerStream(*ours, here)
-
     async def snapshots(self, repository: Repository) -> list[Snapshot]:
         restic = Restic(repository, self._cache)
         await restic.open()
@@ -136,7 +119,7 @@ class Backups:
             for name in order.names:
                 if (directory / name).is_symlink() or not (directory / name).is_dir():
                     raise NotFound(f"snapshot {order.snapshot} has no volume {name}")
-            await flush(str(directory))
+            await flush(directory)
             faultpoint.reach("copy.restored")
             for name, new in order.names.items():
                 record = VolumeRecord(name=new, labels={SNAPSHOT_LABEL: order.snapshot}, created_ns=now, generation=now)

@@ -24,7 +24,7 @@ from worker.engine.runtime.runtimes import Runtimes
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.pruning import plain
 from worker.engine.volumes.store import VolumeStore
-from worker.volumes import programs
+from worker.volumes import filesystems
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,6 @@ class LocalVolumes:
         self._containers = containers
         self._runtime = runtime
         self._frozen = frozen
-        self.rsync_config = frozen.with_name("rsyncd.conf")
         self._freezing = asyncio.Lock()
 
     def existing(self, names: Collection[str]) -> list[VolumeRecord]:
@@ -53,11 +52,8 @@ class LocalVolumes:
         return records
 
     async def size(self, record: VolumeRecord) -> int:
-        """Allocated bytes; -1 if unknown. By `du`, so that a million files cost the daemon no memory."""
-        if not plain(record):
-            return -1
-        _, data, _ = await programs.output(["du", "-s", "-B1", "--", str(self.store.data(record.name))])
-        return int(data.split()[0]) if data else -1
+        """Allocated bytes; -1 if unknown."""
+        return await filesystems.used_bytes(self.store.data(record.name)) if plain(record) else -1
 
     async def users(self, names: Collection[str]) -> Sequence[ContainerSummary]:
         """The running and paused containers that mount one of the volumes."""
@@ -109,15 +105,17 @@ class LocalVolumes:
             raise Conflict("a container mounted the volume during the copy")
 
     @asynccontextmanager
-    async def frozen(self, names: Collection[str], limit_ns: int) -> AsyncIterator[list[int]]:
-        """Pause all containers with the volumes for the block. Afterwards the yielded list has the duration in ns.
+    async def frozen(self, names: Collection[str], limit_ns: int, also: str = "") -> AsyncIterator[list[int]]:
+        """Pause all containers with the volumes, and the container `also`, for the block. Afterwards the yielded list
+        has the duration in ns.
 
         Raises Unavailable after `limit_ns`, and Conflict if a container ran during the block after all.
         """
         loop, duration = asyncio.get_running_loop(), list[int]()
         async with self._freezing, AsyncExitStack() as thaw:
             mounts = self.store.mount_count(names)
-            users = [user.id for user in await self.users(names) if user.state == "running"]
+            found = [*await self.users(names), *(await self._containers.list(filters={"id": [also]}) if also else ())]
+            users = [*{user.id for user in found if user.state == "running"}]
             began = loop.time()
             thaw.callback(lambda: duration.append(int((loop.time() - began) * NS) if users else 0))
             if users:

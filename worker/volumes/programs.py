@@ -19,6 +19,7 @@ from base.supervise import alongside, to_its_end
 INTERRUPT_S = 3.0
 """restic removes its lock when it is interrupted."""
 ERROR_BYTES = 4096
+_PACKAGES = {"bwrap": "bubblewrap", "ssh": "openssh-client"}
 
 
 class Child(NamedTuple):
@@ -33,7 +34,8 @@ class Child(NamedTuple):
 def require(program: str) -> str:
     """The program's path. Raises NotSupported."""
     if (path := shutil.which(program)) is None:
-        raise NotSupported(f"{program} is not installed on node {socket.gethostname()} (apt install {program})")
+        package = _PACKAGES.get(program, program)
+        raise NotSupported(f"{program} is not installed on node {socket.gethostname()} (apt install {package})")
     return path
 
 
@@ -98,12 +100,13 @@ async def output(
     return code, data, errors
 
 
-def memory_file(content: str) -> int:
+def memory_file(content: str | bytes) -> int:
     """A descriptor of a private file that is never on a disk. The caller closes it."""
     descriptor = libc.memfd_create("shoal")
     os.fchmod(descriptor, 0o600)
-    with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
-        file.write(content)
+    with open(descriptor, "wb", closefd=False) as file:
+        file.write(content.encode() if isinstance(content, str) else content)
+        file.seek(0)
     return descriptor
 
 

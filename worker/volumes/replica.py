@@ -3,33 +3,37 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
-from api.errors import Conflict, Unavailable
+from api.errors import Conflict, Internal
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from api.types.volumesets import Progress
 from base import faultpoint
 from base.clock import NS
 from base.supervise import to_its_end
-from base.text import human_size
-from worker.engine.files.freespace import kept
 from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.options import check_name
 from worker.peers.stream import PeerStream
-from worker.volumes import programs, rsync
-from worker.volumes.source import CLOCK_SLACK_NS, flush
+from worker.volumes import filesystems, programs, rsync, watchdog
+from worker.volumes.indexes import Index, Summary
+from worker.volumes.source import CLOCK_SLACK_NS
+
+log = logging.getLogger(__name__)
 
 Connect = Callable[[], AbstractAsyncContextManager[PeerStream]]
 
 SHORT_PASS_S = 1.0
 PASSES_MAX = 4
 FSYNCS_MAX = 200
+REREAD_S = 24 * 3600.0
+"""This often both sides read all files, also those that seem unchanged."""
 
 
 class Replica:
@@ -40,11 +44,18 @@ class Replica:
         self._order_id = order_id
         self._connect = connect
         self._owner = owner
-        self._since: int | None = None
-        self._has_all = False
+        self._indexes: dict[str, Index] = {}
+        self._indexed = False
+        """The indexes describe the files as they are."""
+        self._read_at = time.monotonic()
         self._total = self._copied = self._flushed_at = 0
+        self.originals: Mapping[str, Path] = {}
+        """By volume name: sources on this file system, whose files the copy shares by reflinks."""
         self.volumes: list[VolumeInfo] = []
+        self.summaries: dict[str, Summary] = {}
         """As of the last pass."""
+        self.repaired = ""
+        """Describes the last difference that a check found and a pass corrected."""
 
     @property
     def progress(self) -> Progress:
@@ -53,13 +64,17 @@ class Replica:
     async def describe(self) -> list[VolumeInfo]:
         """The source's volumes. Raises Unavailable if they do not fit on this node's disk."""
         programs.require("rsync")
-        async with self._connect() as stream:
-            await stream.send(PassRequest(id=self._order_id, mode=Mode.DESCRIBE))
-            manifest = self._checked(await stream.receive(Manifest))
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _, used, _ = await programs.output(["du", "-s", "-B1", "--", str(self.directory)])
-        self._total, self._copied = sum(each.size for each in manifest.volumes), int((used.split() or [b"0"])[0])
-        require_space(self.directory, self._total - self._copied)
+        try:
+            async with asyncio.timeout(watchdog.PREPARATION_S), self._connect() as stream:
+                await stream.send(PassRequest(id=self._order_id, mode=Mode.DESCRIBE))
+                manifest = self._checked(await stream.receive(Manifest))
+        except TimeoutError:
+            raise Internal(f"the source did not measure its volumes in {watchdog.PREPARATION_S:g} s") from None
+        self._total = sum(each.size for each in manifest.volumes)
+        self._copied = max(await filesystems.used_bytes(self.directory), 0)
+        shared = sum(each.size for each in manifest.volumes if each.name in self.originals)
+        filesystems.require_space(self.directory, self._total - shared - self._copied)
         return manifest.volumes
 
     def _checked(self, manifest: Manifest) -> Manifest:
@@ -83,40 +98,85 @@ class Replica:
             last_s = took_s
 
     async def run_pass(self, mode: Mode) -> PassResult:
-        """A pass that fails or is cancelled leaves a state from which the next one can go on."""
+        """After a frozen or final pass the checksums of both sides agree, or Internal is raised.
+
+        A pass that fails or is cancelled leaves a state from which the next one can go on.
+        """
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if self._since is None and any(self.directory.iterdir()):
-            self._since = 0  # left by an earlier daemon, maybe before a power loss: compare everything
-        async with self._connect() as stream:
-            await stream.send(PassRequest(id=self._order_id, mode=mode, since=self._since))
-            manifest = self._checked(await stream.receive(Manifest))
-            directories = [self.directory / volume.name for volume in manifest.volumes]
-            for stale in set(self.directory.iterdir()) - set(directories):
-                await to_its_end(asyncio.to_thread(remove_tree, stale))
-            sparse = not self._has_all  # files that are still missing are not among the changed ones
-            for directory in directories:
-                sparse = sparse or not directory.exists()
-                directory.mkdir(mode=0o700, exist_ok=True)
-                if self._since is not None:
-                    sparse |= await rsync.receive_changed(stream, directory)
-            if mode is Mode.LIVE:
-                self._since = manifest.started_at
-            for directory in directories:
-                await rsync.receive(stream, directory, live=mode is Mode.LIVE, sparse=sparse, counted=self._count)
-            result = await stream.receive(PassResult)
-        faultpoint.reach("copy.received")
-        self.volumes, self._copied, self._has_all = manifest.volumes, self._total, True
+        watch = watchdog.Watchdog(self.directory)
+        result = await watch.run(self._pass(mode, watch))
+        if different := self._first(lambda summary: summary.different):
+            log.warning("a copy differs from its source, and is repaired file=%s", different)
+            result = await watch.run(self._pass(mode, watch))
+            if again := self._first(lambda summary: summary.different):
+                raise Internal(f"the copy of {again} on node {socket.gethostname()} differs from its source")
+            self.repaired = f"the copy of {different} on node {socket.gethostname()} differed from its source"
         return result
 
-    def _count(self, size: int) -> None:
-        self._copied += size
+    def _first(self, paths: Callable[[Summary], list[str]]) -> str:
+        return next((repr(f"{name}/{path}") for name, each in self.summaries.items() for path in paths(each)), "")
+
+    async def _pass(self, mode: Mode, watch: watchdog.Watchdog) -> PassResult:
+        live = mode is Mode.LIVE
+        reread = live and time.monotonic() > self._read_at + REREAD_S
+        if reread or not self._indexed:  # before the source freezes anything
+            await self._check(watch, reread=reread)
+        self._indexed = False
+        request = PassRequest(id=self._order_id, mode=mode, indexed=True, reread=reread, reflinks=[*self.originals])
+        watch.allow(watchdog.PREPARATION_S)
+        async with self._connect() as stream:
+            await stream.send(request)
+            manifest = self._checked(await stream.receive(Manifest))
+            for stale in {each.name for each in self.directory.iterdir()} - {each.name for each in manifest.volumes}:
+                self._indexes.pop(stale, None)
+                await to_its_end(asyncio.to_thread(remove_tree, self.directory / stale))
+            for volume in manifest.volumes:
+                await self._receive(stream, volume.name, watch, live=live, indexed=manifest.indexed)
+            result = await stream.receive(PassResult)
+        faultpoint.reach("copy.received")
+        await self._check(watch, compare=manifest.indexed and not live)
+        self.volumes, self._copied = manifest.volumes, self._total
+        self._read_at = time.monotonic() if reread else self._read_at
+        return result
+
+    async def _receive(
+        self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool, indexed: bool
+    ) -> None:
+        def received(size: int) -> None:
+            self._copied += size
+            watch.progress()
+
+        (directory := self.directory / name).mkdir(mode=0o700, exist_ok=True)
+        if indexed:
+            watch.allow(watchdog.STALL_S)
+            await self._index(name).prepare(stream, received, self.originals.get(name))
+            # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
+            options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
+        else:
+            options = [*(rsync.BY_TIME if live else rsync.BY_CHECKSUM)]
+        await rsync.receive(stream, directory, options, live=live, counted=received)
+
+    def _index(self, name: str) -> Index:
+        return self._indexes.setdefault(name, Index(self.directory / name, self.directory.parent))
+
+    async def _check(self, watch: watchdog.Watchdog, *, compare: bool = False, reread: bool = False) -> None:
+        watch.allow(watchdog.STALL_S)
+        names = sorted(each.name for each in self.directory.iterdir())
+        self._indexes = {name: self._index(name) for name in names}
+        self.summaries = {
+            name: await self._index(name).check(watch.progress, compare=compare, reread=reread) for name in names
+        }
+        self._indexed = True
+        if altered := self._first(lambda summary: summary.altered):
+            self.repaired = f"the copy of {altered} on node {socket.gethostname()} changed without a write"
+            log.warning("a file of a copy has changed without a write, and is repaired file=%s", altered)
 
     async def flush(self) -> None:
         """Write the copy to disk. If little has changed since the last time, only that is written: a flush of the whole
         file system also waits for everybody else's data, and the service may be stopped meanwhile."""
         started_at, changed = time.time_ns() - CLOCK_SLACK_NS, await self._changed_since_flush()
         if changed is None or (changed and (await programs.output(["sync", "--", *changed], cwd=self.directory))[0]):
-            await flush(str(self.directory))
+            await filesystems.flush(self.directory)
         self._flushed_at = started_at
 
     async def _changed_since_flush(self) -> list[str] | None:
@@ -132,14 +192,3 @@ class Replica:
                 if listed.count(b"\0") > FSYNCS_MAX:
                     return None
             return None if await child.process.wait() else [os.fsdecode(each) for each in listed.split(b"\0")[:-1]]
-
-
-def require_space(directory: Path, needed: int) -> None:
-    """Raises Unavailable unless the disk keeps its reserve with `needed` more bytes."""
-    disk = os.statvfs(directory)
-    free = disk.f_bavail * disk.f_frsize - kept(disk.f_blocks * disk.f_frsize)
-    if disk.f_blocks and max(needed, 0) > free:
-        raise Unavailable(
-            f"not enough disk space on node {socket.gethostname()}: the copy needs {human_size(max(needed, 0))} more, "
-            f"and {human_size(max(free, 0))} is available"
-        )

@@ -1,56 +1,136 @@
-"""The source's side of one pass of a copy."""
+"""The source's side of a copy."""
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
 
-from api.errors import Conflict, Forbidden, Internal, NotFound
+from msgspec.structs import replace
+
+from api.errors import Conflict, Forbidden, NotFound, ShoalError
+from api.rpc.server import Subject
 from api.types.container import TASK_ID_LABEL
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from base import faultpoint
 from base.clock import NS
-from worker.engine.volumes.model import VolumeRecord
-from worker.peers.stream import PeerStream
-from worker.volumes import programs, rsync
+from base.supervise import alongside
+from worker.peers.stream import CHUNK_BYTES, PeerStream
+from worker.volumes import filesystems, programs, rsync
+from worker.volumes.indexes import Index
 from worker.volumes.local import LocalVolumes, container_name
 
 CLOCK_SLACK_NS = NS
-"""File times are coarser than the clock."""
+"""File times are coarser than the clock, and a write sets them before its data arrives."""
+FREEZES_IN_A_ROW = 4
+"""A standby's node may repeat a failed refresh this often. Then it gets two freezes for each interval."""
 
 
 def permits(order: ServeOrder, mode: Mode) -> bool:
     return bool(order.max_freeze_ns) if mode is Mode.FROZEN else order.final or mode is not Mode.FINAL
 
 
-async def serve_pass(stream: PeerStream, request: PassRequest, order: ServeOrder, local: LocalVolumes) -> None:
-    if not permits(order, request.mode):
-        raise Forbidden(f"the leader has not allowed a {request.mode.value} copy")
-    programs.require("rsync")
-    records = local.existing(order.volumes)
-    names = [record.name for record in records]
-    if order.max_freeze_ns and not records:
-        raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
-    if not order.max_freeze_ns and not order.final:
-        await _require_only_tasks(names, local)
-    freeze_ns = 0
-    if request.mode is Mode.DESCRIBE:
-        await stream.send(await _manifest(records, local, 0, sizes=True))
-    elif request.mode is Mode.LIVE:
-        started_at = time.time_ns() - CLOCK_SLACK_NS
-        await flush(str(local.store.root))  # then the next write through mmap changes the file's ctime again
-        await _send(stream, request, await _manifest(records, local, started_at), local)
-    elif request.mode is Mode.FINAL:
-        async with local.stopped(names):
-            await _send(stream, request, await _manifest(records, local, 0), local)
-    else:
-        async with local.frozen(names, order.max_freeze_ns) as duration:
-            await _send(stream, request, await _manifest(records, local, 0), local)
-        freeze_ns = duration[0]
-    faultpoint.reach("copy.served")
-    await stream.send(PassResult(freeze_ns=freeze_ns))
+class Source:
+    """Serves the passes of one order, and keeps their checksums."""
+
+    def __init__(self, local: LocalVolumes, binds: Mapping[str, Path] | None = None, container_id: str = "") -> None:
+        """`binds`: host directories to copy beside the volumes, and the container that has to be frozen for them."""
+        self._local = local
+        self._binds = binds or {}
+        self._container_id = container_id
+        self._indexes: dict[Path, Index] = {}
+        self._freezes_paid_at = 0.0
+
+    async def serve_pass(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
+        if not permits(order, request.mode):
+            raise Forbidden(f"the leader has not allowed a {request.mode.value} copy")
+        programs.require("rsync")
+        if request.mode is Mode.FROZEN:
+            await self._await_turn(order)
+        local = self._local
+        records = local.existing(order.volumes)
+        names = [record.name for record in records]
+        if order.max_freeze_ns and not records and not self._binds:
+            raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
+        if not order.max_freeze_ns and not order.final:
+            await _require_only_tasks(names, local)
+        volumes = [VolumeInfo(name=each.name, labels=each.labels, created_ns=each.created_ns) for each in records]
+        volumes += [VolumeInfo(name=name) for name in self._binds]
+        freeze_ns = 0
+        if request.mode is Mode.DESCRIBE:
+            sizes = [max(await filesystems.used_bytes(self.tree(each.name)), 0) for each in volumes]
+            volumes = [replace(each, size=size) for each, size in zip(volumes, sizes, strict=True)]
+            await stream.send(Manifest(volumes=volumes, owner=local.store.owner))
+        elif request.mode is Mode.LIVE:
+            await self._send(stream, request, volumes)
+        elif request.mode is Mode.FINAL:
+            async with local.stopped(names):
+                await self._send(stream, request, volumes)
+        else:
+            async with local.frozen(names, order.max_freeze_ns, self._container_id) as duration:
+                await self._send(stream, request, volumes)
+            freeze_ns = duration[0]
+        faultpoint.reach("copy.served")
+        await stream.send(PassResult(freeze_ns=freeze_ns))
+
+    @asynccontextmanager
+    async def connect(self, order: ServeOrder) -> AsyncIterator[PeerStream]:
+        """A stream for a target on this node, so a local copy works as any other."""
+
+        async def serve(stream: PeerStream, writer: asyncio.StreamWriter) -> None:
+            with closing(writer), suppress(ShoalError):
+                try:
+                    await self.serve_pass(stream, await stream.receive(PassRequest), order)
+                except (ShoalError, OSError) as error:
+                    await stream.fail(error if isinstance(error, ShoalError) else Conflict(str(error)))
+                await asyncio.Event().wait()
+
+        ours, theirs = [await asyncio.open_connection(sock=each, limit=CHUNK_BYTES) for each in socket.socketpair()]
+        here = Subject(socket.gethostname(), "", "")
+        with closing(ours[1]), closing(theirs[1]):
+            async with alongside(serve(PeerStream(*theirs, here), theirs[1])):
+                yield PeerStream(*ours, here)
+
+    def tree(self, name: str) -> Path:
+        return self._binds.get(name) or self._local.store.data(name)
+
+    async def _await_turn(self, order: ServeOrder) -> None:
+        """The peer must not be able to keep the containers frozen."""
+        now, cost_s = asyncio.get_running_loop().time(), order.interval_ns / NS / 2
+        self._freezes_paid_at = max(self._freezes_paid_at, now) + cost_s
+        await asyncio.sleep(self._freezes_paid_at - FREEZES_IN_A_ROW * cost_s - now)
+
+    async def _send(self, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
+        live, trees = request.mode is Mode.LIVE, [self.tree(each.name) for each in volumes]
+        if not request.indexed and not live and request.since == 0:  # it would use --inplace with --sparse
+            raise Conflict("the target has restarted, and its release cannot finish the copy exactly. Upgrade it")
+        started_at = time.time_ns() - CLOCK_SLACK_NS if live else 0
+        kinds = await asyncio.to_thread(
+            lambda: {tree: (tree.stat().st_dev, filesystems.kind_of(tree)) for tree in trees}
+        )
+        for (_, kind), tree in {each: tree for tree, each in kinds.items()}.items():
+            if live or kind not in filesystems.TIMES_AT_WRITE:
+                await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
+        owner = self._local.store.owner
+        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=request.indexed))
+        for tree in trees if not request.indexed and request.since is not None else ():
+            if not live:
+                await rsync.send_all_as_changed(stream, tree)
+            await stream.end()
+        for volume, tree in zip(volumes, trees, strict=True):
+            if request.indexed:
+                await self._indexes.setdefault(tree, Index(tree, self._local.store.root)).serve(
+                    stream,
+                    settled_before=0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at,
+                    live=live,
+                    reread=request.reread and live,
+                    reflinks=volume.name in request.reflinks,
+                )
+            await rsync.send(stream, tree)
 
 
 async def _require_only_tasks(names: Sequence[str], local: LocalVolumes) -> None:
@@ -58,34 +138,3 @@ async def _require_only_tasks(names: Sequence[str], local: LocalVolumes) -> None
     for user in await local.users(names):
         if TASK_ID_LABEL not in user.labels:
             raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume. Stop it")
-
-
-async def _manifest(
-    records: Sequence[VolumeRecord], local: LocalVolumes, started_at: int, *, sizes: bool = False
-) -> Manifest:
-    volumes = [
-        VolumeInfo(
-            name=record.name,
-            labels=record.labels,
-            created_ns=record.created_ns,
-            size=max(await local.size(record), 0) if sizes else 0,
-        )
-        for record in records
-    ]
-    return Manifest(volumes=volumes, owner=local.store.owner, started_at=started_at)
-
-
-async def _send(stream: PeerStream, request: PassRequest, manifest: Manifest, local: LocalVolumes) -> None:
-    await stream.send(manifest)
-    for volume in manifest.volumes if request.since is not None else ():
-        live = request.mode is Mode.LIVE
-        await rsync.send_changed(stream, local.store.data(volume.name), request.since or 0, live=live)
-    for volume in manifest.volumes:
-        await rsync.send(stream, local.store.data(volume.name), local.rsync_config)
-
-
-async def flush(path: str) -> None:
-    """Write the file system of `path` to disk. By a program, which a cancelled caller need not wait for in a thread."""
-    code, _, errors = await programs.output(["sync", "--file-system", "--", path])
-    if code:
-        raise Internal(f"failed to flush the disk of node {socket.gethostname()}: {programs.first_lines(errors)}")

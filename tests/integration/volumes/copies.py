@@ -1,0 +1,81 @@
+"""A node's real volume store without containers, and ways to fill and compare directories."""
+
+import os
+import stat
+import struct
+from contextlib import asynccontextmanager
+
+from api.types.volumeorders import ServeOrder
+from tests.support.volume_store import Heard
+from worker.engine.database.records import Records
+from worker.engine.volumes.store import VolumeStore
+from worker.volumes.local import LocalVolumes
+from worker.volumes.node import NodeVolumes
+from worker.volumes.replica import Replica
+from worker.volumes.source import Source
+
+# user::rw-, user:1234:r--, group::r--, mask::r--, other::---
+ACL = struct.pack("<I", 2) + b"".join(
+    struct.pack("<HHi", *entry) for entry in ((1, 6, -1), (2, 4, 1234), (4, 4, -1), (16, 4, -1), (32, 0, -1))
+)
+CAP_NET_BIND_SERVICE = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
+
+
+class NoContainers:
+    async def list(self, filters, all=False):
+        return []
+
+
+@asynccontextmanager
+async def node_in(tmp_path):
+    records = Records(tmp_path / "engine.db")
+    await records.open()
+    store = VolumeStore(records, tmp_path, Heard())
+    await store.start_up()
+    yield NodeVolumes(LocalVolumes(store, NoContainers(), None, tmp_path / "frozen"), tmp_path / "cache")
+    await store.close()
+    await records.close()
+
+
+async def volume(node, name="data"):
+    return (await node.local.store.ensure(name, "", {}, {"team": "shop"})).mountpoint
+
+
+def replica_of(node, **order):
+    serve = ServeOrder(id="copy", peer="", volumes=["data"], **order)
+    source = Source(node.local)
+    return Replica(node.copies.side("copy"), "copy", lambda: source.connect(serve), (0, 0))
+
+
+def fill(root):
+    (root / "dir").mkdir()
+    (root / "dir/file").write_text("content")
+    os.link(root / "dir/file", root / "link")
+    (root / "acl").write_text("acl")
+    os.setxattr(root / "acl", "system.posix_acl_access", ACL)
+    (root / "program").write_text("program")
+    os.chown(root / "program", 70000, 999)
+    (root / "program").chmod(0o4750)
+    os.setxattr(root / "program", "security.capability", CAP_NET_BIND_SERVICE)
+    os.setxattr(root / "program", "user.note", b"\0\xff")
+    (root / os.fsdecode(b"new\nline \xff --delete")).write_text("odd name")
+    (root / "outside").symlink_to("/etc/passwd")
+    os.mkfifo(root / "fifo")
+    os.mknod(root / "null", stat.S_IFCHR | 0o600, os.makedev(1, 3))
+    with open(root / "sparse", "wb") as file:
+        file.seek(8 << 20)
+        file.write(b"end")
+    os.chown(root, 999, 999)
+    root.chmod(0o700)
+
+
+def described(root):
+    found = {}
+    for path in (root, *root.rglob("*")):
+        info = path.lstat()
+        content = path.read_bytes() if stat.S_ISREG(info.st_mode) else os.readlink(path) if path.is_symlink() else None
+        names = os.listxattr(path, follow_symlinks=False)
+        xattrs = {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
+        facts = (info.st_mode, info.st_uid, info.st_gid, info.st_nlink, info.st_rdev, info.st_mtime_ns)
+        found[str(path.relative_to(root))] = (facts, xattrs, content)
+    return found

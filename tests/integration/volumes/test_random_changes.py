@@ -1,0 +1,164 @@
+"""Seeded random file operations between passes of the real rsync. The trees are compared by reading them."""
+
+import asyncio
+import mmap
+import os
+import random
+import shutil
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from api.types.volumepeers import Mode
+from tests.integration.volumes.copies import described, replica_of, volume
+from worker.volumes.source import CLOCK_SLACK_NS
+
+pytestmark = pytest.mark.root
+
+NAMES = ("a", "b", "a.b", os.fsdecode(b"-\n\xff"))
+SIZES = (0, 8, 8, 5000, 1 << 20, (1 << 20) + 70_000)
+"""Few, so that different files often have the same size."""
+
+
+class Program:
+    """Changes a directory. Each operation is a method; one that the state does not allow is skipped."""
+
+    def __init__(self, root, seed):
+        self.root, self.random, self.open, self.maps = root, random.Random(seed), ExitStack(), []
+
+    def run(self, count):
+        operations = [getattr(self, name) for name in dir(self) if name.startswith("op_")]
+        for _ in range(count):
+            with suppress(OSError, IndexError, ValueError):
+                self.random.choice(operations)()
+
+    def entries(self, test=lambda path: True):
+        found = (
+            os.path.join(top, name) for top, folders, files in os.walk(self.root) for name in (*folders, *files)
+        )  # fmt: skip
+        return sorted(filter(test, found))
+
+    def file(self):
+        return self.random.choice(self.entries(lambda path: os.path.isfile(path) and not os.path.islink(path)))
+
+    def directories(self):
+        return self.entries(lambda path: os.path.isdir(path) and not os.path.islink(path))
+
+    def free_path(self):
+        parent = self.random.choice([str(self.root), *self.directories()])
+        path = os.path.join(parent, self.random.choice(NAMES) + self.random.choice(("", "1", "2")))
+        self.remove(path)
+        return path
+
+    def remove(self, path):
+        if os.path.lexists(path):
+            (shutil.rmtree if path in self.directories() else os.unlink)(path)
+
+    def create(self, path, size):
+        with open(path, "xb") as file:
+            file.write(self.random.randbytes(size))
+        os.utime(path, ns=(0, 0))  # as in a reproducible build
+
+    def op_create(self):
+        self.create(self.free_path(), self.random.choice(SIZES))
+
+    def op_create_directory(self):
+        os.mkdir(path := self.free_path())
+        self.create(os.path.join(path, "a"), self.random.choice(SIZES))
+
+    def op_create_sparse(self):
+        with open(self.free_path(), "xb") as file:
+            file.truncate(self.random.choice(SIZES[-3:]))
+
+    def write(self, data_of):
+        path = self.file()
+        before = os.stat(path)
+        start = self.random.randrange(before.st_size)
+        with open(path, "r+b") as file:
+            file.seek(start)
+            file.write(data_of(before.st_size - start))
+        if self.random.random() < 0.5:
+            os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    def op_overwrite(self):
+        self.write(lambda rest: self.random.randbytes(min(rest, 100)))
+
+    def op_end_in_zeros(self):
+        self.write(bytes)
+
+    def op_truncate(self):
+        size = self.random.choice(SIZES)
+        if size > os.stat(path := self.file()).st_size or not self.maps:  # a write beyond the end of a map is fatal
+            os.truncate(path, size)
+
+    def op_map(self):
+        with open(self.file(), "r+b") as file:
+            self.maps.append(self.open.enter_context(mmap.mmap(file.fileno(), 0)))
+        self.maps[-1][0] ^= 1
+
+    def op_write_through_maps(self):
+        for each in self.maps:
+            each[0] = self.random.randrange(256)
+
+    def op_replace_directory(self):
+        os.rename(path := self.random.choice(self.directories()), old := f"{path}.old")
+        shutil.copytree(old, path, symlinks=True, copy_function=lambda a, b: self.create(b, os.stat(a).st_size))
+        if self.random.random() < 0.5:
+            shutil.rmtree(old)
+
+    def op_swap(self):
+        first, second = self.random.sample(self.directories(), 2)
+        os.rename(first, aside := self.root / "aside")
+        os.rename(second, first)
+        os.rename(aside, second)
+
+    def op_prepare_and_swap(self):
+        """The twin of a directory takes its name, passes after both were written."""
+        old = self.random.choice([each for each in self.directories() if each.endswith(".old")])
+        self.remove(path := old.removesuffix(".old"))
+        os.rename(old, path)
+
+    def op_rename(self):
+        os.rename(self.random.choice(self.entries()), self.free_path())
+
+    def op_remove(self):
+        self.remove(self.random.choice(self.entries()))
+
+    def op_link(self):
+        os.link(self.file(), self.free_path())
+
+    def op_split_link(self):
+        shutil.copy2(path := self.file(), copy := self.free_path())
+        os.rename(copy, path)
+
+    def op_symlink(self):
+        os.symlink(self.random.choice(NAMES), self.free_path())
+
+    def op_change_metadata(self):
+        path = self.file()
+        os.chown(path, self.random.randrange(3), self.random.randrange(3))
+        os.chmod(path, self.random.choice((0o600, 0o4755, 0)))
+        os.setxattr(path, "user.note", self.random.randbytes(2))
+
+
+def seeds(short, long):
+    return [*range(short), *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(short, long))]
+
+
+@pytest.mark.parametrize("seed", seeds(2, 16))
+async def test_a_copy_equals_its_source(node, caplog, rsync, seed):
+    source, replica = await volume(node), replica_of(node, final=True)
+    program = Program(source, f"{rsync} {seed}")
+    with program.open:
+        for number in range(4):
+            program.run(60)
+            if number % 2 == 0:  # files must be this old before a pass relies on their ctime
+                await asyncio.sleep(2.1 * CLOCK_SLACK_NS / 1e9)
+            if program.random.random() < 0.2:
+                replica = replica_of(node, final=True)  # the daemon has restarted
+            await replica.run_pass(Mode.LIVE)
+            program.run(25)
+            await replica.run_pass(Mode.FINAL)
+            copy, original = described(replica.directory / "data"), described(source)
+            assert [path for path in copy | original if copy.get(path) != original.get(path)] == []
+    assert not caplog.records, "a pass needed a repair"

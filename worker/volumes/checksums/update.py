@@ -1,0 +1,86 @@
+"""The target's step before rsync. Afterwards each file of the copy has the source's content, or does not exist.
+
+rsync then only creates what is missing and sets attributes, so it need not decide whether a file has changed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import stat
+from collections.abc import Callable, Iterator
+from io import BufferedIOBase
+
+from worker.volumes.checksums import blocks
+from worker.volumes.checksums.index import Entry, by_path
+
+FICLONE = 0x40049409
+
+
+def remove_outdated(source: Iterator[Entry], own: Iterator[Entry], beat: Callable[[], None]) -> None:
+    """Comes first, so that a renamed file never takes its space twice."""
+    for wanted, found in by_path(source, own):
+        beat()
+        if found is not None and not _is_kept(found, wanted):
+            with contextlib.suppress(FileNotFoundError):  # with its directory
+                (shutil.rmtree if stat.S_ISDIR(found.mode) else os.unlink)(b"/" + found.path)
+
+
+def _is_kept(found: Entry, wanted: Entry | None) -> bool:
+    """The links of a kept file are links on the source too, so it can be changed in place."""
+    if wanted is None:
+        return False
+    return found.has_content_of(wanted) or (found.is_large and wanted.is_large and found.link == wanted.link)
+
+
+def outdated(source: Iterator[Entry], own: Iterator[Entry]) -> Iterator[tuple[Entry, bytes]]:
+    """The regular files to write, each with the blocks that the copy has kept."""
+    for wanted, found in by_path(source, own):
+        if wanted is None or not stat.S_ISREG(wanted.mode) or wanted.link:
+            continue
+        if found is None or not _is_kept(found, wanted):
+            yield wanted, b""
+        elif not found.has_content_of(wanted):
+            yield wanted, found.blocks
+
+
+def fetch(wanted: Entry, kept: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:
+    wanted.blocks = kept
+    requests.write(wanted.encode())
+    requests.flush()
+    with _written(wanted) as descriptor:
+        blocks.receive(descriptor, wanted.size, responses)
+
+
+def clone(wanted: Entry, source_directory: int) -> None:
+    """Share the file's blocks with the source, which is on the same file system."""
+    if (original := blocks.open_regular(wanted.path, source_directory)) is None:
+        return
+    try:
+        with _written(wanted) as descriptor:
+            os.ftruncate(descriptor, 0)
+            fcntl.ioctl(descriptor, FICLONE, original)
+    finally:
+        os.close(original)
+
+
+@contextlib.contextmanager
+def _written(wanted: Entry) -> Iterator[int]:
+    """Sets the attributes too: if rsync changed them, the file would have to be read again."""
+    *parents, name = wanted.path.split(b"/")
+    path = b""
+    for part in parents:
+        path += b"/" + part
+        with contextlib.suppress(FileExistsError):
+            os.mkdir(path, 0o700)
+    path += b"/" + name
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+    try:
+        yield descriptor
+        os.fchown(descriptor, wanted.uid, wanted.gid)
+        os.fchmod(descriptor, stat.S_IMODE(wanted.mode))
+        os.utime(descriptor, ns=(wanted.mtime_ns, wanted.mtime_ns))
+    finally:
+        os.close(descriptor)

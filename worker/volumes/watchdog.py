@@ -1,0 +1,46 @@
+"""Ends a pass of a copy that makes no progress, or that is about to fill the disk."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Coroutine
+from pathlib import Path
+from typing import Any, TypeVar
+
+from api.errors import Unavailable
+from base.supervise import alongside
+from worker.volumes.filesystems import available
+
+T = TypeVar("T")
+
+STALL_S = 120.0
+PREPARATION_S = 3600.0
+"""For steps that show no progress: the source flushes its disk, or waits for the freeze of another volume."""
+POLL_S = 0.1
+
+
+class Watchdog:
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._limit_s = self._deadline = 0.0
+
+    def allow(self, seconds: float) -> None:
+        """From now on, the longest time between two signs of progress."""
+        self._limit_s = seconds
+        self.progress()
+
+    def progress(self, size: int = 0) -> None:
+        self._deadline = asyncio.get_running_loop().time() + self._limit_s
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Cancels the work and raises Unavailable."""
+        self.allow(STALL_S)
+        floor = min(available(self._directory), 0)  # a pass may still free space
+        async with alongside(work) as task:
+            while not (await asyncio.wait([task], timeout=POLL_S))[0]:
+                if available(self._directory) < floor:
+                    raise Unavailable(f"not enough disk space on node {socket.gethostname()}: the copy would fill it")
+                if asyncio.get_running_loop().time() > self._deadline:
+                    raise Unavailable(f"the copy made no progress for {self._limit_s:g} s")
+            return task.result()
