@@ -61,6 +61,8 @@ class DnsServer:
         self._owner = TaskOwner("dns-server")
         self._waiting = 0
         self._clients = 0
+        self._turn = asyncio.Lock()
+        """All TCP connections of the container share one question in each pass of the event loop."""
         asyncio.get_running_loop().add_reader(udp.fileno(), self._read_datagram)
         self._accepting = self._owner.supervise(partial(self._accept, tcp), name="accept", on_failure=OnFailure.RESTART)
 
@@ -139,6 +141,8 @@ class DnsServer:
                 async with asyncio.timeout(TCP_IDLE_S):
                     (length,) = struct.unpack(">H", await reader.readexactly(2))
                     data = await reader.readexactly(length)
+                async with self._turn:
+                    await asyncio.sleep(0)
                 if not (wire := await self._serve_client(data)):
                     return
                 writer.write(struct.pack(">H", len(wire)) + wire)

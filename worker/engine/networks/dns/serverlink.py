@@ -26,11 +26,13 @@ from worker.engine.networks.dns.handover import Handover
 from worker.engine.networks.dns.protocol import CONNECTIONS_WAITING_MAX, REFRESH, Close, Listen, Refreshed, Sync, Update
 from worker.engine.networks.dns.updates import UpdateQueue
 from worker.engine.networks.firewall import rules
+from worker.engine.networks.kernel.conntrack import forget_udp
 from worker.engine.networks.kernel.nft import apply_here, remove_here
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
 
+DNS_PORT = 53
 START_S = 15.0
 """Time for the process to start, also on an overloaded host."""
 RELEASE_S = 5.0
@@ -54,6 +56,9 @@ def open_sockets(
                 tcp.bind((EMBEDDED_DNS, 0))
                 tcp.listen(CONNECTIONS_WAITING_MAX)
             apply_here(rules.resolver_table(udp.getsockname()[1], tcp.getsockname()[1], gateway))
+            if not inherited:  # tracked flows may lead to the port of an earlier server
+                with suppress(OSError):
+                    forget_udp([DNS_PORT], socket.AF_INET)
         except BaseException:
             udp.close()
             tcp.close()
