@@ -16,6 +16,7 @@ from api.types.levels import Need
 from api.types.objects import Attachment, Node, Service, SwarmNetwork, Task
 from base.ids import swarm_id
 from manager.allocator.networks import Addresses, Exhausted
+from manager.allocator.reuse import NodeProgress, Reuse
 from manager.controlapi.featurelevel import check_level
 from manager.controlapi.networks import find_network
 from manager.store.store import Batch, Store
@@ -26,8 +27,9 @@ from manager.store.view import View
 class Attachments:
     """Answers nodes. On other managers than the leader the store refuses, and the node asks the next manager."""
 
-    def __init__(self, store: Store, node_id: str) -> None:
-        """`node_id`: this manager's own."""
+    def __init__(self, store: Store, node_id: str, progress: NodeProgress | None = None) -> None:
+        """`node_id`: this manager's own. `progress`: see `Reuse`."""
+        self._progress = progress
         self._store = store
         self._node_id = node_id
 
@@ -49,7 +51,9 @@ class Attachments:
                 return AttachResponse(
                     network_id=network.id, network_name=network.spec.name, address="", made=network.spec
                 )
-            attachment = new_attachment(view, network, request, peer.node_id)
+            reuse = Reuse(view, self._progress)
+            attachment = new_attachment(view, network, request, peer.node_id, reuse)
+            reuse.record(batch)
             if attachment != view.get(Attachment, attachment.id):
                 batch.put(attachment)
             address = attachment.address.partition("/")[0]
@@ -78,7 +82,7 @@ def check_attachable(network: SwarmNetwork) -> None:
         raise Unavailable(f"network {name} has no addresses yet; try again in a moment")
 
 
-def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str) -> Attachment:
+def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, node_id: str, reuse: Reuse) -> Attachment:
     """The container's new attachment. Pure but for the new id."""
     known = next(
         (
@@ -91,13 +95,15 @@ def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, no
     if known is not None and request.address in ("", known.address.partition("/")[0]):
         return msgspec.structs.replace(known, name=request.name, aliases=request.aliases)
     networks, nodes = view.all(SwarmNetwork), view.all(Node)
-    addresses = Addresses(networks, view.all(Service), view.all(Task), nodes, attachments=view.all(Attachment))
+    addresses = Addresses(
+        networks, view.all(Service), view.all(Task), nodes, attachments=view.all(Attachment), reuse=reuse
+    )
     if request.address:
         address: str | Exhausted = addresses.take_this(network.id, request.address)
     else:
         address = addresses.take(network.id)
     if isinstance(address, Exhausted):
-        raise Unavailable(f"no available IPv4 addresses on network {network.spec.name}")
+        raise Unavailable(address.message)
     if known is not None:
         return msgspec.structs.replace(known, name=request.name, aliases=request.aliases, address=address)
     return Attachment(

@@ -356,7 +356,7 @@ class Manager:
         tunnels = Tunnels(self._config.advertise_addr, link.execute, self.store.view)
         control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, DryRun)
         registry = CaStore(self.store, link)
-        attachments = Attachments(self.store, self._identity.node_id)
+        attachments = Attachments(self.store, self._identity.node_id, dispatcher.node_progress)
         return _Parts(
             raft,
             link,
@@ -389,7 +389,7 @@ class Manager:
     def _loops(self, parts: _Parts) -> Loops:
         """Each start of a loop makes a new object, so that no state outlives a term or a failure."""
         return {
-            "allocator": lambda: Allocator(self.store).run(),
+            "allocator": lambda: Allocator(self.store, parts.dispatcher.node_progress).run(),
             "scheduler": lambda: Scheduler(self.store).run(),
             "orchestrator": lambda: Orchestrator(self.store).run(),
             "rebalancer": lambda: Rebalancer(self.store).run(),

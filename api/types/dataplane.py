@@ -73,6 +73,8 @@ class Overlay(Record, frozen=True, kw_only=True):
     """Of the ingress network: those of this node's labels that `OverlayPort.at` names."""
     http_listeners: HttpListeners | None = None
     """Of the ingress network, if this node runs the HTTP proxy."""
+    stale_addresses: dict[str, list[str]] = {}
+    """By the underlay address of another node: the addresses that it may take for those of earlier containers."""
 
 
 class OverlayTask(Record, frozen=True, kw_only=True):
@@ -94,7 +96,9 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     """The task should run but is not serving, for instance until it is healthy. Only its own names resolve."""
     node_down: bool = False
     """The task was running when the managers lost its node, and no replacement runs yet. It is not `serving`, but
-    gets traffic from the nodes whose probes its node answers."""
+    gets traffic from the nodes whose probes its node answers, if they have no better task."""
+    lost: bool = False
+    """Its node is down, whether or not a replacement runs."""
 
 
 class OverlayPort(Record, frozen=True, kw_only=True):

@@ -167,6 +167,9 @@ class Node(Record, frozen=True, kw_only=True):
     """The node's own attachments: its endpoint of the routing mesh on the ingress network."""
     clone_addr: str = ""
     """The address of a second host that presents this node's identity and is refused."""
+    stale_addresses: dict[str, list[str]] = {}
+    """By network id: addresses that were reused while this node was away. Until it has caught up, the other nodes
+    refuse its connections to them."""
 
 
 class UpdateStatus(Record, frozen=True, kw_only=True):

@@ -80,6 +80,12 @@ class Swarm:
         """Also while the node is on its way back after a restart."""
         return is_member(self._directory)
 
+    @property
+    def connected(self) -> bool:
+        """Whether this node has a session with a manager."""
+        member = self._membership.member if self._membership is not None else None
+        return member is not None and member.agent.connected
+
     async def attach(self, request: AttachRequest) -> AttachResponse:
         await self._up.wait()
         return await (await self._load()).attach(request)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
+from ipaddress import IPv4Address
 
 import msgspec
 
@@ -16,6 +17,7 @@ from base.ids import swarm_id
 from manager.allocator import networks as nets
 from manager.allocator import ports
 from manager.allocator.networks import Addresses
+from manager.allocator.reuse import NodeProgress, Reuse
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -23,16 +25,22 @@ from manager.store.transitions import Component
 log = logging.getLogger(__name__)
 
 PENDING = "pending task scheduling"
+RETRY_S = 0.2
+"""While an allocation waits for acknowledgements of nodes, which are no changes of the store."""
 
 
 class Allocator:
     """Leader only. Owns NEW → PENDING, `service.endpoint`, `task.networks`, `node.attachments` and a network's
     additions to its spec."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, progress: NodeProgress | None = None) -> None:
+        """`progress`: see `Reuse`."""
         self._store = store
-        self._last: dict[str, int] = {}
-        """Last given address, by network. A new leader begins again: only the order of addresses depends on it."""
+        self._progress = progress
+        self._waiting = False
+        uses = sorted(store.view().address_uses.values(), key=lambda use: use.since)
+        self._last = {use.network_id: int(IPv4Address(use.address)) for use in uses}
+        """Last given address, by network."""
         self._last_vni = 0
         self._starved = False
         """An allocation has failed: the next freed address or port may help."""
@@ -52,8 +60,8 @@ class Allocator:
         async with self._store.watch(tables) as watch:
             await self.allocate()
             while True:
-                batch = await watch.next()
-                if batch.rescan or any(map(self._matters, batch.changes)):
+                batch = await watch.next(RETRY_S if self._waiting else None)
+                if self._waiting or batch.rescan or any(map(self._matters, batch.changes)):
                     await self.allocate()
 
     def _matters(self, change: Change) -> bool:
@@ -81,10 +89,14 @@ class Allocator:
         self._of_nodes = nets.of_nodes(networks)
         view = batch.view
         self._unchecked |= dict.fromkeys(self._held.update(view.by_id(Service), view.by_id(Task)))
-        addresses = Addresses(networks, (), (), view.all(Node), self._last, view.all(Attachment), self._held)
+        reuse = Reuse(view, self._progress)
+        addresses = Addresses(networks, (), (), view.all(Node), self._last, view.all(Attachment), self._held, reuse)
         ingress = next((network for network in networks if network.spec.ingress), None)
         if ingress is None or ingress.allocated:
+            written = len(batch.actions)
             self._ingress_endpoints(batch, ingress, addresses)
+            if len(batch.actions) > written:
+                return True  # `reuse.record` may write the same nodes
         ingress_id = ingress.id if ingress is not None else ""
         services = self._services(batch, ingress_id, addresses)
         ready = [task for task in view.tasks_in_state(TaskState.NEW) if task.service_id in services]
@@ -96,6 +108,8 @@ class Allocator:
             for task in view.tasks_of_service(service_id):
                 if task.status.state is TaskState.NEW and task.desired_state <= TaskState.RUNNING and not batch.full:
                     _hold(batch, task, why)
+        reuse.record(batch)
+        self._waiting = addresses.waiting
         return batch.full
 
     # --- networks and nodes -------------------------------------------------------------------------------------
@@ -110,8 +124,8 @@ class Allocator:
         if missing and cluster is not None and not cluster.ingress_removed:
             made = SwarmNetwork(id=swarm_id(), spec=nets.ingress(cluster.wire))
             known[made.id] = made
-        if cluster is not None:
-            self._last_vni = max(self._last_vni, cluster.ingress_removed)
+        removed_ingress = cluster.ingress_removed if cluster is not None else 0
+        self._last_vni = max(self._last_vni, removed_ingress, batch.view.highest_vni)
         for network in list(known.values()):
             if network.allocated:
                 continue
@@ -122,7 +136,7 @@ class Allocator:
                 self._starved = True
                 continue
             known[network.id] = outcome
-            self._last_vni = outcome.vni
+            self._last_vni = max(self._last_vni, outcome.vni)
             batch.put(outcome)
         return list(known.values())
 
@@ -137,7 +151,7 @@ class Allocator:
                 return
             ingress_endpoints: list[NetworkAttachment] = []
             for network_id in wanted:
-                address = addresses.take(network_id)
+                address = addresses.take(network_id, for_container=False)
                 if isinstance(address, nets.Exhausted):
                     log.error("no ingress address is available node=%s", node.id)
                     self._starved = True
@@ -196,7 +210,7 @@ class Allocator:
         with_vips = nets.with_virtual_ips(endpoint, wanted, addresses)
         if isinstance(with_vips, nets.Exhausted):
             log.error("no virtual address left service=%s network=%s", service.id, with_vips.network)
-            self._lacking[service.id] = _no_address(with_vips)
+            self._lacking[service.id] = with_vips.message
             self._starved = True
             return None
         return msgspec.structs.replace(service, endpoint=with_vips)
@@ -212,7 +226,7 @@ class Allocator:
             attachments = nets.attach(nets.wanted_networks(service, ingress_id, self._of_nodes), addresses)
         if isinstance(attachments, nets.Exhausted):
             self._starved = True
-            _hold(batch, task, _no_address(attachments))
+            _hold(batch, task, attachments.message)
             return
         status = msgspec.structs.replace(
             task.status, state=TaskState.PENDING, timestamp=batch.now, message=PENDING, err=""
@@ -221,10 +235,6 @@ class Allocator:
         made = [NodeNetwork(id=each, spec=self._of_nodes[each].spec) for each in requested if each in self._of_nodes]
         task = msgspec.structs.replace(task, networks=attachments, node_networks=made)
         batch.put(msgspec.structs.replace(task, status=status, endpoint=service.endpoint))
-
-
-def _no_address(lacking: nets.Exhausted) -> str:
-    return f"no available IPv4 addresses on network {lacking.network}"
 
 
 def _hold(batch: Batch, task: Task, why: str) -> None:

@@ -2,7 +2,7 @@
 
 No list of used addresses is stored: they are read from their holders. A network holds its pools, a service its VIPs, a
 task its addresses while it may run, a node its ingress endpoint's. So an address is free again together with its
-holder's end, and none can leak.
+holder's end, and none can leak. `reuse.py` says when a free address may be given out again.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from itertools import chain
 
 import msgspec
 
-from api.errors import Conflict, InvalidArgument, ShoalError
+from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from api.types.objects import (
     Attachment,
     Endpoint,
@@ -30,6 +30,7 @@ from api.wire.httplabels import on_ingress
 from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
 from api.wire.pools import address_pools
 from base.incremental import Merged, Seen
+from manager.allocator.reuse import Reserved, Reuse
 from manager.spec import networks6
 from manager.spec.driveroptions import VNI_MAX, chosen_vni
 
@@ -53,6 +54,12 @@ class Exhausted(msgspec.Struct, frozen=True):
     """No address is left on this network."""
 
     network: str
+    reserved: str = ""
+    """Why its unused addresses cannot be reused yet; empty if it has none."""
+
+    @property
+    def message(self) -> str:
+        return f"no available IPv4 addresses on network {self.network}" + (self.reserved and f": {self.reserved}")
 
 
 def allocate_network(
@@ -145,10 +152,14 @@ class Addresses:
         last: dict[str, int] | None = None,
         attachments: Iterable[Attachment] = (),
         held: Container[tuple[str, str]] = (),
+        reuse: Reuse | None = None,
     ) -> None:
         """`last`: for each network the last taken address, as a number. The next search begins behind it, so an address
         rests while others are free. The map is the caller's, and is changed here. `held`: more used addresses."""
         self._held = held
+        self._reuse = reuse
+        self.waiting = False
+        """Whether an allocation has failed only because nodes are behind."""
         self._networks = {network.id: network for network in networks if network.allocated}
         self._last = last if last is not None else {}
         self._used: dict[str, set[str]] = {network_id: set() for network_id in self._networks}
@@ -184,7 +195,7 @@ class Addresses:
         return [address, *networks6.pair(self._networks[network_id], address)]
 
     def take_this(self, network_id: str, address: str) -> str:
-        """The requested address, with its prefix length. Raises InvalidArgument, Conflict."""
+        """The requested address, with its prefix length. Raises InvalidArgument, Conflict, Unavailable."""
         network = self._networks[network_id]
         requested = parse_address("IPv4Address", address)
         own = next((pool for pool in map(IPv4Network, _subnets(network)) if requested in pool), None)
@@ -192,20 +203,36 @@ class Addresses:
             raise InvalidArgument(f"address {address} is in no subnet of network {network.spec.name}")
         if address in self._used[network_id] or (network_id, address) in self._held:
             raise Conflict("Address already in use")
+        if self._reuse is not None and not self._reuse.is_safe(network_id, address):
+            reclaimed = self._reuse.reclaim(network_id, [address])
+            if isinstance(reclaimed, Reserved):
+                raise Unavailable(f"address {address} cannot be reused yet: {reclaimed.reason}")
         self._used[network_id].add(address)
         return f"{address}/{own.prefixlen}"
 
-    def take(self, network_id: str) -> str | Exhausted:
-        """A free address with its prefix length; in use from now on."""
+    def take(self, network_id: str, *, for_container: bool = True) -> str | Exhausted:
+        """A free address with its prefix length; in use from now on. A VIP or an ingress endpoint may get any free
+        address, because it accepts no connections from other nodes."""
         network = self._networks[network_id]
         used = self._used[network_id]
+        unsafe: dict[str, int] = {}
         for number, prefix in _numbers(network.pools, self._last.get(network_id, 0)):
             address = str(IPv4Address(number))
-            if address not in used and (network_id, address) not in self._held:
+            if address in used or (network_id, address) in self._held:
+                continue
+            if self._reuse is None or self._reuse.is_safe(network_id, address):
                 used.add(address)
                 self._last[network_id] = number
                 return f"{address}/{prefix}"
-        return Exhausted(network.spec.name)
+            unsafe[address] = prefix
+        if self._reuse is None or not unsafe:
+            return Exhausted(network.spec.name)
+        reclaimed = self._reuse.reclaim(network_id, list(unsafe)) if for_container else next(iter(unsafe))
+        if isinstance(reclaimed, Reserved):
+            self.waiting = True
+            return Exhausted(network.spec.name, reclaimed.reason)
+        used.add(reclaimed)
+        return f"{reclaimed}/{unsafe[reclaimed]}"
 
 
 def _subnets(network: SwarmNetwork) -> list[str]:
@@ -264,7 +291,7 @@ def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: 
     for network_id in sorted(network_ids, key=lambda each: list(had).index(each) if each in had else len(had)):
         known = had.get(network_id)
         if known is None:
-            address = addresses.take(network_id)
+            address = addresses.take(network_id, for_container=False)
             if isinstance(address, Exhausted):
                 return address
             known = VirtualIP(network_id=network_id, addr=address)

@@ -158,6 +158,13 @@ class Dispatcher:
         ready = (node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY)
         return self._draining.everyone_has(index, ready)
 
+    def node_progress(self, node_id: str) -> tuple[int, float]:
+        """See `Draining.applied`."""
+        if not self._serving:
+            return 0, 0.0
+        self._refresh()
+        return self._draining.applied(node_id, self._store.view().index, self._store.clock.monotonic())
+
     def clocks(self) -> dict[str, float]:
         """By how many seconds each node's clock is ahead of ours; negative if behind."""
         reported = {session.node_id: session.clock_ahead_s for session in self._sessions.all()}
@@ -223,9 +230,12 @@ class Dispatcher:
         session.tasks = request.tasks
         self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())
         self._draining.acknowledge(peer.node_id, request.applied_index)
+        applied, _ = self.node_progress(peer.node_id)
         node = self._store.view().get(Node, peer.node_id)
         if node is not None and node.status.state is not NodeState.READY:
             await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
+        elif node is not None and node.stale_addresses and applied >= node.meta.version:
+            await self._clear_stale_addresses(node)
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
             session.clone_addr = ""
@@ -276,6 +286,8 @@ class Dispatcher:
                     messages = requests.next(view, self._store.clock.monotonic())
                     if any(message.update_services or message.remove_services for message in messages):
                         progress.sent = view.index
+                    if any(message.remove_networks for message in messages):
+                        progress.removed = view.index
                     progress.looked = view.index
                     self.metrics.assignments += len(messages)
                     for message in messages:
@@ -311,6 +323,13 @@ class Dispatcher:
             return  # of several clones, the first stands for all
         if addr:
             log.warning("node is cloned node=%s addr=%s clone=%s", node_id, node.status.addr, addr)
+        await self._store.update(Component.DISPATCHER, change)
+
+    async def _clear_stale_addresses(self, node: Node) -> None:
+        def change(batch: Batch) -> None:
+            if batch.view.get(Node, node.id) == node:
+                batch.put(msgspec.structs.replace(node, stale_addresses={}))
+
         await self._store.update(Component.DISPATCHER, change)
 
     def _refuse_node_of_rival(self, node_id: str) -> None:

@@ -45,6 +45,14 @@ class Progress(msgspec.Struct):
     looked: int = 0
     sent: int = 0
     acknowledged: int = 0
+    removed: int = 0
+    """The index of the last message that has removed a network. Nodes acknowledge it with a regular heartbeat."""
+
+    def applied(self, index: int) -> int:
+        """The index up to which the node has applied its networks. All signals know of the changes up to `index`."""
+        if self.acknowledged < max(self.sent, self.removed):
+            return self.acknowledged
+        return index if self.has(index) else self.looked
 
     def has(self, index: int) -> bool:
         """Whether the node acts on everything up to `index`. All signals know of the changes up to there."""
@@ -58,7 +66,10 @@ class Draining:
     def __init__(self, begun_s: float) -> None:
         """`begun_s`: the begin of this term as leader."""
         self._settled_s = begun_s + SETTLE_S
+        self._begun_s = begun_s
         self._progress: dict[str, Progress] = {}
+        self._applied: dict[str, tuple[int, float]] = {}
+        """By node, also after the end of its stream: the applied index, and when it was last seen to keep up."""
         self._since: dict[str, float] = {}
         """Task id to the time when its order was first held."""
         self._heard: dict[str, float] = {}
@@ -78,6 +89,15 @@ class Draining:
         progress = self._progress.get(node_id)
         if progress is not None:
             progress.acknowledged = max(progress.acknowledged, index)
+
+    def applied(self, node_id: str, index: int, now_s: float) -> tuple[int, float]:
+        """The index up to which a node has applied its networks, and for how long it has been stuck there. `index`:
+        that of the store."""
+        applied, since_s = self._applied.get(node_id, (0, self._begun_s))
+        progress = self._progress.get(node_id)
+        if progress is not None and ((latest := progress.applied(index)) > applied or latest == index):
+            applied, since_s = self._applied[node_id] = latest, now_s
+        return applied, now_s - since_s
 
     def holds(self, old: Task | None, new: Task, now_s: float, nodes: Iterable[str]) -> bool:
         """Whether the order `new`, which follows `old` on its node, has to wait.

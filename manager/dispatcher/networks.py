@@ -29,12 +29,12 @@ from api.types.objects import (
 )
 from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
-from base.hostport import host_of
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import LOCAL, MESH, PROXY
 from manager.spec import networks6
 from manager.spec.driveroptions import BETWEEN_HOSTS, inner_mtu
+from manager.spec.underlay import underlay
 from manager.store.memory import Change
 from manager.store.view import View
 
@@ -59,14 +59,6 @@ class NodeInputs(NamedTuple):
     version: int
     node: Node | None
     networks: frozenset[str]
-
-
-def underlay(node: Node) -> str:
-    """Where the other nodes send a node's overlay packets."""
-    if node.description is not None and node.description.data_path_addr:
-        return node.description.data_path_addr
-    advertised = host_of(node.manager_status.addr) if node.manager_status is not None else ""
-    return advertised or node.status.addr
 
 
 class NetworkState:
@@ -118,6 +110,8 @@ class NetworkState:
             return {(new or old).service_id}
         if change.table == "nodes" and _reported_mtu(change.old) != _reported_mtu(change.new):
             self._derive_path_mtu(view)
+        if change.table == "nodes" and _stale_addresses(change.old) != _stale_addresses(change.new):
+            self.version += 1
         if change.table == "networks" or (change.table == "nodes" and self._moves_ingress_endpoint(change)):
             self.version += 1  # every node derives its own value from these
         elif change.table == "nodes" and keys_of(change.old) != keys_of(change.new):
@@ -229,6 +223,10 @@ def networks_of(task: Task) -> list[str]:
 
 def _reported_mtu(node: Node | None) -> int | None:
     return node.description.data_path_mtu if node is not None and node.description is not None else None
+
+
+def _stale_addresses(node: Node | None) -> object:
+    return (underlay(node), node.stale_addresses) if node is not None and node.stale_addresses else None
 
 
 def _is_published(service: OverlayService) -> bool:
@@ -369,6 +367,7 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
                         serving=task.id in serving,
                         pending=starting,
                         node_down=awaits_replacement,
+                        lost=node.status.state is NodeState.DOWN,
                         container_id=task.status.container_id,
                         address6=_sixth(attachment.addresses[1:]),
                         hostname=_hostname(task, node),
@@ -408,7 +407,7 @@ def _ports(service: Service) -> list[OverlayPort]:
 
 
 def overlay(
-    network: SwarmNetwork, node: Node, nodes: Iterable[Node], port: int = 0, path_mtu: int = BETWEEN_HOSTS
+    network: SwarmNetwork, node: Node, nodes: Sequence[Node], port: int = 0, path_mtu: int = BETWEEN_HOSTS
 ) -> Overlay:
     """A network as seen by this node. `port`, `path_mtu`: between nodes."""
     options = network.spec.driver_configuration.options
@@ -432,6 +431,11 @@ def overlay(
             for other in sorted(nodes, key=lambda other: other.id)
             if other.id != node.id and underlay(other) and (address := _ingress_endpoint(network, other))
         ],
+        stale_addresses={
+            underlay(other): other.stale_addresses[network.id]
+            for other in nodes
+            if network.id in other.stale_addresses and other.id != node.id
+        },
         options=options,
         labels=network.spec.labels,
         created_ns=network.meta.created_at,

@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.base import Record
 from api.types.objects import Meta, Service, Task
+from manager.store.addresses import AddressHistory, AddressUse
 from manager.store.tables import DECODERS, TABLES, StoreObject, Table, encode
 from manager.store.transitions import Component, violation
 
@@ -38,6 +39,8 @@ class Snapshot(Record, frozen=True, kw_only=True):
     index: int
     time: int
     tables: dict[str, list[bytes]]
+    addresses: list[AddressUse] = []
+    highest_vni: int = 0
 
 
 class Rejection(msgspec.Struct, frozen=True):
@@ -146,6 +149,8 @@ class Tables:
         """Stamp of the last transaction. It only grows, whatever the leaders' clocks say, so creation times order the
         tasks of a slot."""
         self.rows = rows
+        self.addresses = AddressHistory()
+        """Of applied transactions only."""
 
     def judge(self, component: Component, actions: Decoded) -> Rejection | None:
         """The reason against a transaction now; None for an acceptable transaction."""
@@ -194,13 +199,23 @@ class Memory(Tables):
         """Apply a log entry: returns its changes, or the reason for none."""
         self.index = index
         rejection = self.judge(transaction.component, transaction.actions)
-        return rejection if rejection is not None else self.perform(index, transaction.time, transaction.actions)
+        if rejection is not None:
+            return rejection
+        changes = self.perform(index, transaction.time, transaction.actions)
+        for change in changes:
+            if change.table in ("tasks", "guests"):
+                self.addresses.follow(change.old, change.new, index, self.time)
+            elif change.table == "networks":
+                self.addresses.follow_network(change.new or change.old, removed=change.new is None)
+        self.addresses.prune(self.rows["nodes"].by_id, self.time)
+        return changes
 
     def snapshot(self) -> bytes:
         """Everything, at the current index."""
         kept = {name: rows for name, rows in self.rows.items() if rows.by_id or not rows.table.level}
         tables = {name: [encode(item) for item in rows.all()] for name, rows in kept.items()}
-        return encode(Snapshot(index=self.index, time=self.time, tables=tables))
+        addresses, vni = list(self.addresses.uses.values()), self.addresses.highest_vni
+        return encode(Snapshot(index=self.index, time=self.time, tables=tables, addresses=addresses, highest_vni=vni))
 
     def restore(self, index: int, data: bytes) -> None:
         """Replace everything. Unknown tables are an error: never drop state silently."""
@@ -213,6 +228,7 @@ class Memory(Tables):
             for item in items:
                 rows[name].put(DECODERS[name].decode(item))
         self.rows, self.index, self.time = rows, index, snapshot.time
+        self.addresses = AddressHistory(snapshot.addresses, snapshot.highest_vni)
 
 
 def template_changed(old: Service | None, new: Service) -> bool:

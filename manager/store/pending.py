@@ -68,6 +68,7 @@ class PendingView(Tables):
     def clear(self) -> None:
         """No proposal is on its way any more, or the applied state was replaced."""
         self.index, self.time = self._memory.index, self._memory.time
+        self.addresses = self._memory.addresses
         self.rows = {name: PendingRows(rows) for name, rows in self._memory.rows.items()}
         self._proposed: dict[int, Decided] = {}
         self._performed: dict[int, list[Change]] = {}

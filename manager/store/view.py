@@ -10,6 +10,7 @@ from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
 from api.types.volumesets import VolumeSet
+from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 
@@ -26,6 +27,16 @@ class View:
     def index(self) -> int:
         """The Raft index of the reads."""
         return self._tables.index
+
+    @property
+    def address_uses(self) -> Mapping[tuple[str, str], AddressUse]:
+        """By network id and address, the last changed last. Pending proposals are not part of it."""
+        return self._tables.addresses.uses
+
+    @property
+    def highest_vni(self) -> int:
+        """Of all networks so far, also removed ones."""
+        return self._tables.addresses.highest_vni
 
     def get(self, kind: type[T], item_id: str) -> T | None:
         item: T | None = self._tables.rows[TABLE_OF[kind].name].get(item_id)

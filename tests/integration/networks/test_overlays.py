@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import select
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -15,11 +16,14 @@ import pytest
 from msgspec.structs import replace
 from pyroute2 import IPRoute
 
-from api.types.dataplane import Overlay, OverlayPool
+from api.types.dataplane import Overlay, OverlayChange, OverlayPool, OverlayService, OverlayTask
+from base.offload import Pool
 from worker.engine.networks.kernel.linkplans import EndpointPlan
 from worker.engine.networks.kernel.links import Links, make_sandbox
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.overlay import vxlan
+from worker.engine.networks.overlay.isolation import BridgeFilters
+from worker.engine.networks.overlay.state import OverlayState
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root
@@ -99,9 +103,9 @@ NODES = ("10.99.0.11", "10.99.0.12")
 PLACES = (("10.77.0.5", "fd00:77::a4d:5"), ("10.77.0.6", "fd00:77::a4d:6"))
 
 
-def test_containers_of_two_hosts_reach_each_other_by_ipv6(tmp_path: Path) -> None:
-    """The hosts have IPv4 alone, and no question for an address leaves them: each responses for the other's
-    container."""
+@pytest.fixture
+def two_hosts(tmp_path: Path) -> Iterator[tuple[list[Path], list[Path]]]:
+    """The namespaces of an overlay on two hosts, and of a container on each."""
     hosts, overlays, containers = ([tmp_path / f"{kind}{number}" for number in (0, 1)] for kind in ("h", "o", "c"))
 
     def underlay() -> None:
@@ -135,6 +139,24 @@ def test_containers_of_two_hosts_reach_each_other_by_ipv6(tmp_path: Path) -> Non
         finally:
             links.close()
 
+    try:
+        for host in hosts:
+            make_sandbox(host)
+        netns.call(hosts[0], underlay)
+        for number in (0, 1):
+            netns.call(hosts[number], lambda node=NODES[number]: connect(node))
+            stand_up(number)
+        yield overlays, containers
+    finally:
+        for path in (*containers, *overlays, *hosts):
+            netns.remove(path)
+
+
+def test_containers_of_two_hosts_reach_each_other_by_ipv6(two_hosts: tuple[list[Path], list[Path]]) -> None:
+    """The hosts have IPv4 alone, and no question for an address leaves them: each responses for the other's
+    container."""
+    overlays, containers = two_hosts
+
     def talk() -> tuple[bytes, str]:
         """From the first host's container to the second's, and back."""
         sockets = [netns.call(path, lambda: socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)) for path in containers]
@@ -150,19 +172,46 @@ def test_containers_of_two_hosts_reach_each_other_by_ipv6(tmp_path: Path) -> Non
                     return client.recv(100), sender[0]
         raise TimeoutError("nothing came")
 
+    assert talk() == (b"ping pong", PLACES[0][1])
+    four = {PLACES[1][0]: NODES[1]}
+    found = vxlan.differences(overlays[0], four)
+    assert (found.missing, found.surplus) == ({}, {PLACES[1][1]})
+    vxlan.change(overlays[0], found.missing, found.surplus)
+    assert not vxlan.differences(overlays[0], four), "the way to its IPv4 address stayed"
+
+
+@pytest.mark.parametrize(("version", "family"), [(0, socket.AF_INET), (1, socket.AF_INET6)])
+async def test_a_stale_node_opens_no_connection_to_a_reused_address(
+    two_hosts: tuple[list[Path], list[Path]], version: int, family: socket.AddressFamily
+) -> None:
+    overlays, containers = two_hosts
+    state, pool = OverlayState(), Pool("test", 1)
+    filters = BridgeFilters(state, pool, overlays[0].parent, list)
+    network = replace(OVERLAY, id=overlays[0].name, pool6=POOL6)
+    theirs = OverlayTask(id="t", name="t", address=PLACES[1][0], address6=PLACES[1][1], node=NODES[1])
+    service = OverlayService(network_id=network.id, id="s", name="s", tasks=[theirs])
+
+    def arrives(source: int, kind: socket.SocketKind, timeout_s: float = 5) -> bool:
+        ends = (containers[source], containers[1 - source])
+        client, server = (netns.call(path, lambda: socket.socket(family, kind)) for path in ends)
+        with client, server:
+            server.bind(("", 0))
+            if kind == socket.SOCK_STREAM:
+                server.listen()
+            client.setblocking(False)
+            client.connect_ex((PLACES[1 - source][version], server.getsockname()[1]))
+            if kind == socket.SOCK_DGRAM:
+                client.send(b"x")
+            return bool(select.select([server], [], [], timeout_s)[0])
+
     try:
-        for host in hosts:
-            make_sandbox(host)
-        netns.call(hosts[0], underlay)
-        for number in (0, 1):
-            netns.call(hosts[number], lambda node=NODES[number]: connect(node))
-            stand_up(number)
-        assert talk() == (b"ping pong", PLACES[0][1])
-        four = {PLACES[1][0]: NODES[1]}
-        found = vxlan.differences(overlays[0], four)
-        assert (found.missing, found.surplus) == ({}, {PLACES[1][1]})
-        vxlan.change(overlays[0], found.missing, found.surplus)
-        assert not vxlan.differences(overlays[0], four), "the way to its IPv4 address stayed"
+        for stale in ({NODES[1]: ["10.77.0.9"]}, {NODES[1]: [PLACES[0][0]]}, {}):
+            update = [replace(network, stale_addresses=stale)]
+            state.apply(OverlayChange(index=1, update=update, update_services=[service]))
+            await filters.write(network.id)
+            reused = PLACES[0][0] in stale.get(NODES[1], ())
+            assert arrives(0, socket.SOCK_STREAM)
+            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+                assert arrives(1, kind, 0.3 if reused else 5) != reused
     finally:
-        for path in (*containers, *overlays, *hosts):
-            netns.remove(path)
+        pool.close()

@@ -96,10 +96,26 @@ def test_the_first_backend_of_a_node_does_not_wait_for_its_recovery() -> None:
     network.round_trip = lambda _: None
     network.until("0", SILENT)
     network.detector.watch(["0"], ["0"])
-    assert network.detector.verdicts() == {}
+    assert network.detector.verdicts() == {"0": SILENT}
+    network.round_trip = lambda _: 0.001
+    assert network.until("0", RESPONDS) < 3 * TICK_S
 
 
-def test_a_node_that_never_responded_is_not_taken_for_dead() -> None:
+def test_only_a_reply_ends_a_verdict() -> None:
+    network = Network(1)
+    network.run(1)
+    network.round_trip = lambda _: None
+    network.until("0", SILENT)
+    network.detector.watch((), ())
+    assert network.detector.verdicts() == {"0": SILENT}
+    for detector in (network.detector, Detector(network.detector.verdicts())):
+        network.detector, network.seen = detector, Counter()
+        detector.watch(["0"], ["0"])
+        network.run(10)
+        assert set(network.seen) == {SILENT}
+
+
+def test_a_node_that_never_responded_has_its_own_verdict() -> None:
     network = Network(1, lambda _: None)
     network.run(20)
     assert set(network.seen) == {NO_CONTACT}
@@ -117,7 +133,7 @@ def test_the_rate_is_bounded_with_a_thousand_nodes(round_trip_s: float | None, v
     assert network.sent / 14 < 250
 
 
-@pytest.mark.parametrize(("mtu", "found", "most_probes"), [(9000, 1500, 1), (1420, 1420, 40), (1399, 1392, 45)])
+@pytest.mark.parametrize(("mtu", "found", "most_probes"), [(9000, 1500, 2), (1420, 1420, 40), (1399, 1392, 45)])
 def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, most_probes: int) -> None:
     measured, sent = PathMtu(), 0
     measured.keep([THERE])
@@ -131,6 +147,18 @@ def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, mos
     measured.keep([THERE, THIRD])
     assert measured.smallest([THERE, THIRD]) == 0, "one path is not measured yet"
     assert measured.smallest([THERE]) == found
+
+
+def test_a_lower_path_mtu_is_found_soon_and_a_higher_one_later() -> None:
+    measured, found = PathMtu(), []
+    measured.keep([THERE])
+    for tick in range(4000):
+        now_s, mtu = tick * TICK_S, 1300 if 300 <= tick < 900 else 1500
+        for size in measured.sizes(THERE, now_s):
+            if size <= mtu:
+                measured.replied(THERE, size, now_s)
+        found.append(measured.of(THERE))
+    assert (found[299], set(found[460:900]), found[-1]) == (1500, {1300}, 1500)
 
 
 def test_a_probe_has_valid_checksums_and_the_requested_size() -> None:
@@ -163,17 +191,20 @@ def test_only_nodes_that_can_respond_are_probed() -> None:
     assert paths(state, ["in"]).backends == set()
 
 
-LOST = replace(task(5, THIRD, serving=False), node_down=True)
+LOST = replace(task(5, THIRD, serving=False), node_down=True, lost=True)
 
 
 @pytest.mark.parametrize(
     ("tasks", "nodes", "expected"),
     [
         ([task(3), task(4, THERE)], {THERE: SILENT}, [3]),
-        ([task(3), task(4, THERE)], {THERE: NO_CONTACT}, [3, 4]),
+        ([task(3), task(4, THERE)], {THERE: NO_CONTACT}, [3]),
+        ([task(4, THERE)], {THERE: NO_CONTACT}, [4]),
+        ([task(3), task(4, THERE)], {}, [3, 4]),
         ([task(4, THERE)], {THERE: SILENT}, [4]),
         ([task(3), task(4, THERE)], {THERE: SILENT, HERE: SILENT}, [3, 4]),
-        ([task(3), LOST], {THIRD: RESPONDS}, [3, 5]),
+        ([task(3), LOST], {THIRD: RESPONDS}, [3]),
+        ([LOST], {THIRD: RESPONDS}, [5]),
         ([task(3), LOST], {}, [3]),
         ([LOST], {}, [5]),
         ([LOST], {THIRD: SILENT}, []),
@@ -184,6 +215,32 @@ LOST = replace(task(5, THIRD, serving=False), node_down=True)
 )
 def test_which_tasks_get_traffic(tasks, nodes, expected) -> None:
     assert serving(routed(service(*tasks), nodes)) == [f"10.1.0.{number}" for number in expected]
+
+
+def test_a_responding_task_on_a_down_node_keeps_its_own_names() -> None:
+    assert routed(service(task(3), LOST), {THIRD: RESPONDS}).tasks[1].pending
+
+
+@pytest.mark.parametrize(
+    ("tasks", "verdict", "expected"),
+    [
+        ([task(3), LOST], SILENT, True),
+        ([task(3), replace(LOST, node_down=False)], SILENT, True),
+        ([task(3)], SILENT, True),
+        ([task(3)], RESPONDS, False),
+        ([LOST], SILENT, False),
+        ([task(3), LOST], RESPONDS, False),
+        ([task(3), task(5, THIRD)], SILENT, False),
+        ([task(3), task(5, THIRD, serving=False)], SILENT, False),
+    ],
+)
+def test_connections_end_once_when_managers_and_probes_have_given_a_task_up(tasks, verdict, expected) -> None:
+    state = OverlayState()
+    state.apply(OverlayChange(index=1, complete=True, update=[overlay()], update_services=[service(task(5, THIRD))]))
+    assert not state.set_reachability({THIRD: verdict}).abandoned
+    effect = state.apply(OverlayChange(index=2, update_services=[service(*tasks)]))
+    assert effect.abandoned == ({"net": {"10.1.0.5"}} if expected else {})
+    assert not state.set_reachability({THIRD: verdict, THERE: RESPONDS}).abandoned
 
 
 def test_verdicts_change_the_backends_but_not_what_is_stored() -> None:

@@ -113,9 +113,12 @@ class NetworkController:
             exec_root / "relay",
             http_proxy,
         )
-        self._data_plane = DataPlane(self._overlays, self._mesh, self._kernel.rules)
+        self._data_plane = DataPlane(
+            self._overlays, self._mesh, self._kernel.rules, self._administration.repair_bridges
+        )
         self.leave_load_balancers = self._data_plane.leave_load_balancers
-        self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root / "path-mtu")
+        self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root)
+        self.unreachable_nodes = self.prober.unreachable
 
     # --- life -------------------------------------------------------------------------------------------------
 
@@ -125,7 +128,7 @@ class NetworkController:
         self._config.validate()
         for record in (await self._records.all(model.NETWORKS, NetworkRecord)).values():
             self._catalog.add(record)
-        await self._overlays.start_up()
+        await self._overlays.start_up(self.prober.restore())
         await self._kernel.port_proxy.take_up()
         await self._restoring.take_up()
         await self._predefined.make()
@@ -167,6 +170,7 @@ class NetworkController:
         description again, when the node has new keys for encrypted networks."""
         self._attachments.managers = managers
         self._esp.announce = refresh_description
+        self._data_plane.has_managers = lambda: managers.connected
 
     @property
     def in_swarm(self) -> bool:

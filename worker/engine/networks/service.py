@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
@@ -15,7 +16,7 @@ from worker.engine.database.records import Delete, Put
 from worker.engine.networks import macvlan, model
 from worker.engine.networks.deps import Deps
 from worker.engine.networks.filters import matcher
-from worker.engine.networks.kernel import links6
+from worker.engine.networks.kernel import bridgeaddresses, links6
 from worker.engine.networks.model import NetworkRecord
 from worker.engine.networks.sandbox.release import Releaser
 from worker.engine.networks.store import PREDEFINED, shown
@@ -88,6 +89,19 @@ class NetworkService:
                 NetworkCreate(name=model.GATEWAY_NETWORK, check_duplicate=True, options={model.OPTION_ICC: "false"})
             )
         return True
+
+    async def repair_bridges(self) -> str:
+        """Give bridges their lost addresses back, except the one of `--bridge`, which is the user's. Returns what was
+        wrong. Raises Conflict, OSError."""
+        async with self._deps.changes:
+            ours = (record for record in self._deps.catalog.bridges() if record.bridge != self._deps.config.bridge)
+            records = [record for record in ours if record.bridge_address]
+            wanted = [(record.bridge, record.bridge_address.partition("/")[0]) for record in records]
+            lacking = await asyncio.to_thread(bridgeaddresses.lacking, wanted)
+            for record in records:
+                if record.bridge in lacking:
+                    await self._deps.kernel.ensure_network(record)
+        return f"no address on {', '.join(sorted(lacking))}" if lacking else ""
 
     async def _check_host(self, record: NetworkRecord) -> None:
         if record.ipv6 and not links6.usable():

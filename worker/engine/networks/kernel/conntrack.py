@@ -11,6 +11,9 @@ peer.
 When a backend's host is dead, the flows that it has never answered are deleted. The client's next SYN then goes to
 another backend.
 
+When a dead host's task is given up, its flows are deleted and the TCP sockets at this end are aborted. An idle socket
+would otherwise never notice, and a busy one only after 15 minutes.
+
 When a network gets the subnet of an earlier network, the earlier flows are deleted. The new network's rules would let
 them pass as established flows.
 
@@ -29,6 +32,7 @@ from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
+from worker.engine.networks.kernel import tcpsockets
 from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
 from worker.engine.networks.kernel.sysctls import NET
 
@@ -37,6 +41,7 @@ _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
 _ERROR, _DONE = 2, 3
 _REQUEST, _ACK, _DUMP = 1, 4, 0x300
 _ORIGINAL, _REPLY, _IP, _PROTO, _V4_SOURCE, _V4_TARGET, _NUMBER, _TARGET_PORT = 1, 2, 1, 2, 1, 2, 1, 3
+_SOURCE_PORT = 2
 _V6_SOURCE, _V6_TARGET, _FILTER, _REPLY_FLAGS, _BY_SOURCE = 3, 4, 25, 2, 1
 _STATUS, _SEEN_REPLY, _TRANSLATED = 3, 2, 0x30
 _HEADER = struct.Struct("=IHHII")
@@ -123,6 +128,32 @@ def forget_ended(addresses: Collection[str]) -> int:
         # One search for all addresses, because each search reads the flows of all namespaces.
         which = _answered_by(*ended) if len(ended) == 1 else b""
         count += _forget(partial(leads_to, backends=ended), family, which)
+    return count
+
+
+def abort_connections(addresses: Collection[str]) -> int:
+    """End the connections to these addresses, directly or through NAT, in the calling thread's namespace. Blocking.
+    Returns the number of flows.
+
+    Raises OSError when the kernel has no connection tracking.
+    """
+    connections: list[tcpsockets.Connection] = []
+
+    def chosen(entry: bytes) -> bytes:
+        whole = attributes(entry)
+        answering = attributes(attributes(whole.get(_REPLY, b"")).get(_IP, b""))
+        if (answering.get(_V4_SOURCE) or answering.get(_V6_SOURCE)) not in packed:
+            return b""
+        original = attributes(whole[_ORIGINAL])
+        ends, ports = attributes(original[_IP]), attributes(original[_PROTO])
+        if ports[_NUMBER] == bytes((socket.IPPROTO_TCP,)):
+            source, target = (ends.get(_V4_SOURCE) or ends[_V6_SOURCE]), (ends.get(_V4_TARGET) or ends[_V6_TARGET])
+            connections.append(tcpsockets.Connection(source, ports[_SOURCE_PORT], target, ports[_TARGET_PORT]))
+        return whole[_ORIGINAL]
+
+    packed = {ip_address(address).packed for address in addresses}
+    count = sum(_forget(chosen, family) for family, _ in _by_family(addresses))
+    tcpsockets.abort(connections)
     return count
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
@@ -19,6 +19,7 @@ from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import busy
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.firewall.watch import RuleWatcher
+from worker.engine.networks.kernel.bridgeaddresses import Removals
 from worker.engine.networks.overlay.ingress import Ingress
 from worker.engine.networks.overlay.overlays import Overlays, Report
 from worker.engine.networks.overlay.routing import Reachability
@@ -32,6 +33,10 @@ SETTLE_S = 0.1
 """Pause before the repair: a program that deletes one rule often deletes more."""
 LEAVE_S = 4.0
 """Time for other nodes to notice that this host ignores their probes, also on slow links."""
+LEARN_S = 0.25
+LEARN_AFTER_S = 2.0
+"""Learning begins so long after a session has ended, and ends so long after the next one has begun. By then the node
+has usually got the new state."""
 
 assert SETTLE_S < RETRY_S < CHECK_S
 
@@ -39,7 +44,12 @@ assert SETTLE_S < RETRY_S < CHECK_S
 class DataPlane:
     """One per daemon."""
 
-    def __init__(self, overlays: Overlays, mesh: Ingress, rules: HostRules) -> None:
+    def __init__(
+        self, overlays: Overlays, mesh: Ingress, rules: HostRules, bridges: Callable[[], Awaitable[str]]
+    ) -> None:
+        """`bridges`: repairs the host's bridges, and says what was wrong."""
+        self.has_managers: Callable[[], bool] = lambda: True
+        self._bridges = bridges
         self._overlays = overlays
         self._mesh = mesh
         self._rules = rules
@@ -61,6 +71,7 @@ class DataPlane:
             log.warning("deleted rules are found by the regular check only error=%s", error)
         self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
         self._owner.supervise(self._look, name="firewalls", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._learn, name="learning", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         """Stop watching. The kernel's state stays."""
@@ -103,7 +114,8 @@ class DataPlane:
     async def check(self, *, full: bool = True) -> Report:
         """Compare the kernel with the managers' state, and repair the kernel. `full`: see `Overlays.check`."""
         report = await self._overlays.check(full=full)
-        for name, part in (("rules of the host", self._rules.check), ("routing mesh", self._mesh.check)):
+        parts = ("bridges", self._bridges), ("rules of the host", self._rules.check), ("routing mesh", self._mesh.check)
+        for name, part in parts:
             try:
                 wrong = await part()
             except (ShoalError, OSError) as error:
@@ -121,11 +133,25 @@ class DataPlane:
         return replace(report, applied_index=self._overlays.applied_index)
 
     async def _look(self) -> None:
-        """Look for changes of firewalls that don't report changes."""
+        """Look for changes of firewalls that don't report changes, and for removed addresses."""
+        with contextlib.closing(Removals()) as removals:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                if self._rules.moved():
+                    self._disturbed.set()
+                with contextlib.suppress(ShoalError, OSError):  # the regular check reports it
+                    if removals.happened() and (wrong := await self._bridges()):
+                        self._overlays.repaired += 1
+                        log.warning("data plane repaired what='bridges: %s'", wrong)
+
+    async def _learn(self) -> None:
+        learning, outdated_s = False, 0.0
         while True:
-            await asyncio.sleep(LOOK_S)
-            if self._rules.moved():
-                self._disturbed.set()
+            await asyncio.sleep(LEARN_S if self._overlays.generations else LEARN_AFTER_S)
+            outdated_s = outdated_s + LEARN_S if self.has_managers() == learning else 0.0
+            if outdated_s >= LEARN_AFTER_S:
+                learning, outdated_s = not learning, 0.0
+            await self._overlays.set_learning(on=learning)
 
     async def _keep(self) -> None:
         while True:

@@ -1,40 +1,101 @@
-"""Keeps apart the tasks that are on the ingress network only for the HTTP proxy.
+"""The filters on an overlay's bridge, outside the containers.
 
-Such a task exchanges packets with the nodes' ingress sandboxes and with nothing else on that network. The rules are on
-the network's bridge, outside the containers.
+- A task that is on the ingress network only for the HTTP proxy exchanges packets with the nodes' ingress sandboxes, and
+  with nothing else on that network.
+- A node that has missed the reuse of an address can open no connection to its new holder.
+- On the ingress network, a container sends only from its own addresses.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import logging
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
+from api.errors import ShoalError
 from api.types.dataplane import Overlay, OverlayService
+from base.offload import Pool
 from worker.engine.networks.firewall import quote
 from worker.engine.networks.kernel.nft import apply_here
+from worker.engine.networks.model import EndpointRecord, SandboxRecord
+from worker.engine.networks.overlay.state import OverlayState, addresses_of
+from worker.engine.networks.overlay.vxlan import VXLAN, mac
 from worker.engine.syscalls import netns
 
+log = logging.getLogger(__name__)
+
 TABLE = "shoal_isolation"
-_DELETE = f"add table bridge {TABLE}\ndelete table bridge {TABLE}\n"
+SOURCES = "shoal_sources"
 
 
-def rules(network: Overlay, services: Iterable[OverlayService]) -> str:
-    """The table; empty if the network has no isolated task."""
+def rules(network: Overlay, services: Collection[OverlayService]) -> str:
+    """The table for the first two filters; empty if the network needs neither."""
+    lines = [*(_isolated(network, services) if network.ingress else ()), *_stale(network, services)]
+    return "\n".join((f"table bridge {TABLE} {{", *lines, "}")) if lines else ""
+
+
+def _isolated(network: Overlay, services: Iterable[OverlayService]) -> Iterator[str]:
     isolated = {task.address for service in services if service.isolated for task in service.tasks}
     if not isolated:
-        return ""
+        return
     nodes = {network.gate.partition("/")[0], *(endpoint.address for endpoint in network.ingress_endpoints)}
     nodes |= {pool.gateway for pool in network.pools}
+    yield from (
+        f"  set isolated {{ type ipv4_addr; elements = {{ {_elements(isolated)} }}; }}",
+        f"  set nodes {{ type ipv4_addr; elements = {{ {_elements(nodes - {''})} }}; }}",
+        "  chain prerouting { type filter hook prerouting priority 0; policy accept;",
+        "    ip saddr @isolated ip daddr != @nodes drop",
+        "    ip daddr @isolated ip saddr != @nodes drop",
+        "  }",
+    )
+
+
+def _stale(network: Overlay, services: Collection[OverlayService]) -> Iterator[str]:
+    """TCP connections in the other direction work. A container's two addresses share its MAC address."""
+    for number, (node, reused) in enumerate(sorted(network.stale_addresses.items())):
+        tasks = (task for service in services for task in service.tasks if task.node == node)
+        sources = {address for task in tasks for address in addresses_of(task)}
+        sources |= {endpoint.address for endpoint in network.ingress_endpoints if endpoint.node == node}
+        yield f"  chain stale_{number} {{ type filter hook prerouting priority 0; policy accept;"
+        yield f'    iifname != "{VXLAN}" accept'
+        yield f"    ether daddr != {{ {', '.join(map(mac, reused))} }} accept"
+        yield "    tcp flags & (syn | ack) != syn accept"
+        for family in ("ip", "ip6"):
+            if theirs := [address for address in sources if (":" in address) == (family == "ip6")]:
+                yield f"    {family} saddr {{ {_elements(theirs)} }} drop"
+        yield "  }"
+
+
+def _source_rules(endpoints: Iterable[EndpointRecord]) -> str:
+    """The table for the third filter. Other links pass, so it does no harm under a release that does not know it."""
     return "\n".join(
         (
-            f"table bridge {TABLE} {{",
-            f"  set isolated {{ type ipv4_addr; elements = {{ {_elements(isolated)} }}; }}",
-            f"  set nodes {{ type ipv4_addr; elements = {{ {_elements(nodes - {''})} }}; }}",
-            "  chain prerouting { type filter hook prerouting priority 0; policy accept;",
-            "    ip saddr @isolated ip daddr != @nodes drop",
-            "    ip daddr @isolated ip saddr != @nodes drop",
+            f"table bridge {SOURCES} {{",
+            "  set links { type ifname; }",
+            "  set macs { type ifname . ether_addr; }",
+            "  set addresses { type ifname . ipv4_addr; }",
+            "  chain prerouting { type filter hook prerouting priority -10; policy accept;",
+            "    iifname != @links accept",
+            "    iifname . ether saddr != @macs drop",
+            "    iifname . ip saddr @addresses accept",
+            "    iifname . arp saddr ip @addresses iifname . arp saddr ether @macs accept",
+            "    drop",
             "  }",
             "}",
+            *map(_source_elements, endpoints),
+        )
+    )
+
+
+def _source_elements(endpoint: EndpointRecord) -> str:
+    """Commands that add a container to the table of `_source_rules`."""
+    link = quote.link(endpoint.link)
+    return "\n".join(
+        (
+            f"add element bridge {SOURCES} macs {{ {link} . {mac(endpoint.address)} }}",
+            f"add element bridge {SOURCES} addresses {{ {link} . {quote.address(endpoint.address)} }}",
+            f"add element bridge {SOURCES} links {{ {link} }}",
         )
     )
 
@@ -43,6 +104,63 @@ def _elements(addresses: Iterable[str]) -> str:
     return ", ".join(map(quote.address, sorted(addresses)))
 
 
-def write(namespace: Path, table: str) -> None:
-    """Replace the table in one transaction. Blocking. Raises Internal, OSError."""
-    netns.call(namespace, lambda: apply_here(_DELETE + table))
+def _write(namespace: Path, commands: str, replacing: str = "") -> None:
+    """Run commands in one transaction, after deleting the table `replacing`. Blocking. Raises Internal, OSError."""
+    delete = f"add table bridge {replacing}\ndelete table bridge {replacing}\n" if replacing else ""
+    netns.call(namespace, lambda: apply_here(delete + commands))
+
+
+class BridgeFilters:
+    """Writes the tables. Neither method is safe for concurrent use on one network."""
+
+    def __init__(
+        self, state: OverlayState, pool: Pool, directory: Path, sandboxes: Callable[[], Collection[SandboxRecord]]
+    ) -> None:
+        """`directory`: has the networks' namespaces."""
+        self._state = state
+        self._pool = pool
+        self._directory = directory
+        self._sandboxes = sandboxes
+        self._written: dict[str, str] = {}
+        """By network; without those whose namespace may have a table from the last daemon."""
+        self._with_sources: set[str] = set()
+
+    def forget(self, network_id: str) -> None:
+        self._written.pop(network_id, None)
+        self._with_sources.discard(network_id)
+
+    def reset(self, network_id: str) -> None:
+        """The network has a new namespace."""
+        self.forget(network_id)
+        self._written[network_id] = ""
+
+    async def write(self, network_id: str, *, force: bool = False) -> None:
+        """The table of `rules`. Raises Internal, OSError."""
+        network = self._state.networks.get(network_id)
+        if network is None:
+            return
+        wanted = rules(network, self._state.on(network_id))
+        if wanted != self._written.get(network_id) or (force and wanted):
+            try:
+                await self._pool.run(_write, self._directory / network_id, wanted, TABLE)
+            except ShoalError:
+                if wanted or network_id in self._written:  # else the kernel may lack the bridge family
+                    raise
+            self._written[network_id] = wanted
+
+    async def write_sources(self, network: Overlay, joining: EndpointRecord | None = None) -> None:
+        """Without `joining`, replace the table, which drops the containers that have left. Raises OSError."""
+        if not network.ingress:
+            return
+        path = self._directory / network.id
+        if joining is not None and network.id in self._with_sources:
+            with suppress(ShoalError):  # the table is gone
+                await self._pool.run(_write, path, _source_elements(joining))
+                return
+        endpoints = [each for box in self._sandboxes() for each in box.endpoints if each.network_id == network.id]
+        try:
+            await self._pool.run(_write, path, _source_rules(endpoints), SOURCES)
+        except ShoalError as error:  # published ports still work on a kernel without the bridge family
+            log.warning("source addresses on the ingress network are not checked error=%s", error)
+        else:
+            self._with_sources.add(network.id)

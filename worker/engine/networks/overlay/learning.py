@@ -1,10 +1,10 @@
-"""Keeps this host's tasks reachable for new containers on other nodes while the daemon is down.
+"""Keeps this host's tasks reachable for new containers on other nodes while the daemon is down or has no managers.
 
 Normally the daemon writes the tables of the VXLAN links. Without it, the kernel could not send responses to a container
 that has started elsewhere in the meantime, such as the replacement of one of this node's own tasks. So the daemon
 leaves a process behind (`Standby`). When the daemon has been down for DELAY_S, this process lets the links learn MAC
 addresses from received packets, and adds the neighbour entries that belong to them. It turns learning off and exits
-when a daemon runs again, or when no overlay is left.
+when a daemon runs again, or when no overlay is left. A daemon without managers does the same by itself.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
-from functools import partial
 from ipaddress import IPv6Address
 from pathlib import Path
 
@@ -102,15 +101,15 @@ def main(directory: str, lock: str) -> None:
             if not watched and time.monotonic() - started_s >= DELAY_S:
                 for path in namespaces:
                     with suppress(OSError):  # a namespace without links
-                        watched[netns.call(path, _begin)] = path
+                        watched[netns.call(path, begin)] = path
             poll = select.poll()
             for events in watched:
                 poll.register(events, select.POLLIN)
             ready = {descriptor for descriptor, _ in poll.poll(POLL_S * 1000)}
             for events, path in watched.items():
-                if events.fileno() in ready:
+                if events.fileno() in ready and has_news(events):
                     with suppress(OSError):
-                        netns.call(path, partial(_add_neighbours, events))
+                        netns.call(path, add_neighbours)
     finally:
         for path in watched.values():
             with suppress(OSError):
@@ -127,7 +126,7 @@ def _is_free(lock: Path) -> bool:
     return True
 
 
-def _begin() -> socket.socket:
+def begin() -> socket.socket:
     """Turn learning on. Returns a socket that is readable after each change of the tables."""
     index = socket.if_nametoindex(vxlan.VXLAN)
     events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
@@ -140,10 +139,21 @@ def _begin() -> socket.socket:
     return events
 
 
-def _add_neighbours(events: socket.socket) -> None:
-    with suppress(OSError):
-        while events.recv(1 << 16):
-            pass
+def has_news(events: socket.socket) -> bool:
+    """Whether the tables have changed since the last call."""
+    changed = False
+    while True:
+        try:
+            events.recv(1 << 16)
+        except BlockingIOError:
+            return changed
+        except OSError:  # the kernel has dropped events
+            return True
+        changed = True
+
+
+def add_neighbours() -> None:
+    """For the MAC addresses that the link in the calling thread's namespace has learnt."""
     index = socket.if_nametoindex(vxlan.VXLAN)
     with RouteSocket() as route:
         known = {entry.mac for entry in route.neighbours(index, socket.AF_INET) if entry.permanent}

@@ -17,7 +17,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import socket
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, ParamSpec, TypeVar
 
@@ -33,9 +36,11 @@ from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
 from worker.engine.networks.endpoints import not_attachable
-from worker.engine.networks.model import NetworkRecord, SandboxRecord
-from worker.engine.networks.overlay import isolation, vxlan
+from worker.engine.networks.kernel.conntrack import abort_connections
+from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord
+from worker.engine.networks.overlay import learning, vxlan
 from worker.engine.networks.overlay.esp import Esp
+from worker.engine.networks.overlay.isolation import BridgeFilters
 from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.routing import Reachability
 from worker.engine.networks.overlay.state import Effect, OverlayState
@@ -105,10 +110,11 @@ class Overlays:
         self._peers: dict[str, dict[str, str]] = {}
         """Content of the forwarding tables, by network. Only networks with a namespace."""
         self._exact: set[str] = set()
-        """The networks whose `_peers` and `_isolation` have all changes so far."""
+        """The networks whose `_peers` and filters have all changes so far."""
         self._vips = VipTables(self.state, self._pool, sandboxes)
-        self._isolation: dict[str, str] = {}
-        """The isolation rules, by network."""
+        self._filters = BridgeFilters(self.state, self._pool, directory, sandboxes)
+        self._learning: dict[str, socket.socket] = {}
+        """The networks whose VXLAN link learns, with the result of `learning.begin`."""
 
     @property
     def lag(self) -> int:
@@ -117,8 +123,10 @@ class Overlays:
 
     # --- life -------------------------------------------------------------------------------------------------
 
-    async def start_up(self) -> None:
-        """Read the state of the last run, which is valid until the managers send a new state."""
+    async def start_up(self, nodes: Mapping[str, Reachability]) -> None:
+        """Read the state of the last run, which is valid until the managers send a new state. `nodes`: the last results
+        of probes."""
+        self.state.set_reachability(nodes)
         await self.esp.start_up()
         networks = await self._records.all(model.OVERLAYS, Overlay)
         services = await self._records.all(model.OVERLAY_SERVICES, OverlayService)
@@ -132,6 +140,8 @@ class Overlays:
     async def close(self) -> None:
         """The kernel keeps everything."""
         await self._owner.close()
+        for events in self._learning.values():
+            events.close()
         if any(map(self._stands, self.generations)):
             self._standby.detach()
         else:
@@ -160,6 +170,7 @@ class Overlays:
                 writing = self._write_peers(network_id, effect if network_id in exact else None)
                 complete &= await self._tried(writing, f"peers of network {network_id}")
             complete &= await self._vips.write(vips)
+            await self._abort_connections(effect)
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
@@ -173,7 +184,39 @@ class Overlays:
         async with self._lock:
             effect = self.state.set_reachability(nodes)
             self._announce(effect)
-            return await self._vips.write(self._vips.plan(effect))
+            complete = await self._vips.write(self._vips.plan(effect))
+            await self._abort_connections(effect)
+            return complete
+
+    async def _abort_connections(self, effect: Effect) -> None:
+        for network_id, addresses in effect.abandoned.items():
+            for sandbox in list(self._sandboxes()):
+                if any(made.network_id == network_id for made in sandbox.endpoints):
+                    with suppress(OSError):  # the container has just ended
+                        await self._run(netns.call, Path(sandbox.netns), partial(abort_connections, addresses))
+
+    async def set_learning(self, *, on: bool) -> None:
+        """Call regularly: `on` while this node has no managers. See `learning.py`."""
+        for network_id in (self.generations.keys() ^ self._learning.keys()) if on else list(self._learning):
+            async with self._standing.of(network_id):
+                await self._stop_learning(network_id)
+                if on and network_id in self.generations:
+                    with suppress(OSError):  # the check repairs the namespace
+                        self._learning[network_id] = await self._run(netns.call, self.path(network_id), learning.begin)
+        for network_id, events in list(self._learning.items()):
+            if learning.has_news(events):
+                await self._tried(self._run(netns.call, self.path(network_id), learning.add_neighbours), "learning")
+
+    async def _stop_learning(self, network_id: str) -> None:
+        if (events := self._learning.pop(network_id, None)) is not None:
+            events.close()
+            with suppress(OSError):  # the namespace is gone
+                await self._run(netns.call, self.path(network_id), vxlan.stop_learning)
+                async with self._lock:
+                    wanted = self.state.peers(network_id)
+                    found = await self._run(vxlan.differences, self.path(network_id), wanted)
+                    await self._run(vxlan.change, self.path(network_id), found.missing, found.surplus)
+                    self._peers[network_id] = wanted
 
     async def ignore_probes(self) -> None:
         """Make the other nodes take this host for dead, until the next daemon starts."""
@@ -241,18 +284,9 @@ class Overlays:
             known.update(missing)
             for address in surplus:
                 del known[address]
-        if whole or any(service.isolated for service in (*old, *new)):
-            await self._write_isolation(network_id)
+        if whole or self.state.networks[network_id].stale_addresses or any(each.isolated for each in (*old, *new)):
+            await self._filters.write(network_id)
         self._exact.add(network_id)
-
-    async def _write_isolation(self, network_id: str, *, force: bool = False) -> None:
-        network = self.state.networks.get(network_id)
-        if network is None or not network.ingress:
-            return
-        wanted = isolation.rules(network, self.state.on(network_id))
-        if wanted != self._isolation.get(network_id, "") or (force and wanted):
-            await self._run(isolation.write, self.path(network_id), wanted)
-            self._isolation[network_id] = wanted
 
     # --- containers -------------------------------------------------------------------------------------------
 
@@ -292,9 +326,9 @@ class Overlays:
                 if network is not None and (removal := self._removals.get(network.vni)) is not None:
                     await asyncio.wait([removal])
                 async with self._standing.of(made.network_id):
-                    await self._set_up(made.network_id)
+                    await self._set_up(made.network_id, made)
 
-    async def _set_up(self, network_id: str) -> None:
+    async def _set_up(self, network_id: str, joining: EndpointRecord | None = None) -> None:
         """The caller has the lock of the network's namespace."""
         network = self.state.networks.get(network_id)
         if network is None:
@@ -323,7 +357,10 @@ class Overlays:
                 self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
                 self._exact.discard(network_id)
         async with self._lock:
-            await self._write_isolation(network_id, force=made)
+            if made:
+                self._filters.reset(network_id)
+            await self._filters.write(network_id)
+        await self._filters.write_sources(network, joining)
 
     async def settle(self, sandbox: SandboxRecord) -> None:
         """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
@@ -349,9 +386,10 @@ class Overlays:
         async with self._standing.of(network_id):
             if self._stands(network_id) or not self.path(network_id).exists():
                 return False
+            await self._stop_learning(network_id)
             async with self._lock:
                 self._peers.pop(network_id, None)
-                self._isolation.pop(network_id, None)
+                self._filters.forget(network_id)
             self.generations.pop(network_id, None)
             self.changed.set()
             if not self.generations:
@@ -417,12 +455,15 @@ class Overlays:
                 stood = self._peers.pop(network.id, None) is not None
                 await self._set_up(network.id)
                 return "namespace was missing" if stood else ""  # a container is about to join
+            await self._filters.write_sources(network)
             async with self._lock:
                 wanted = self.state.peers(network.id)
                 found = await self._run(vxlan.differences, path, wanted)
                 self._peers[network.id] = wanted
-                await self._write_isolation(network.id, force=True)
+                await self._filters.write(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
+                if network.id in self._learning:  # learnt entries are newer than the state
+                    found = vxlan.Difference({}, frozenset())
                 if not found:
                     return "wrong MTU" if wrong_mtu else ""
                 await self._run(vxlan.change, path, found.missing, found.surplus)
@@ -442,7 +483,7 @@ class Overlays:
             for made in sandbox.endpoints:
                 if made.overlay and made.network_id in self.state.networks:
                     async with self._standing.of(made.network_id):
-                        await self._tried(self._set_up(made.network_id), f"network {made.network_id}")
+                        await self._tried(self._set_up(made.network_id, made), f"network {made.network_id}")
             if sandbox.owned and self._vips.networks_of(sandbox):
                 async with self._lock:
                     await self._tried(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")

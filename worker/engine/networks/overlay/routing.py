@@ -17,31 +17,44 @@ class Reachability(enum.StrEnum):
     SILENT = "silent"
     """It has responded before."""
     NO_CONTACT = "no-contact"
-    """It has never responded. The probes themselves may be at fault, so the managers' state applies."""
+    """It has never responded."""
+
+
+LOST = (Reachability.SILENT, Reachability.NO_CONTACT)
 
 
 def routed(service: OverlayService, nodes: Mapping[str, Reachability]) -> OverlayService:
-    """The service with `serving` set for the tasks that get new connections. A service that has backends never loses
-    the last one.
+    """The service with `serving` set for the tasks that get new connections: those most likely to work. A service that
+    has backends never loses the last one.
 
     Args:
         nodes: by underlay address; without the nodes that have no verdict yet.
     """
-    if not any(task.node_down or nodes.get(task.node) is Reachability.SILENT for task in service.tasks):
+    if not any(task.node_down or nodes.get(task.node) in LOST for task in service.tasks):
         return service
+    # The kernel of a node that is down may respond while its tasks hang.
+    responding = {task.id for task in service.tasks if task.node_down and nodes.get(task.node) is Reachability.RESPONDS}
     chosen = (
-        {task.id for task in service.tasks if _is_usable(task, nodes.get(task.node))}
+        {task.id for task in service.tasks if task.serving and nodes.get(task.node) not in LOST}
+        or responding
         or {task.id for task in service.tasks if task.serving}
         or {task.id for task in service.tasks if task.node_down and task.node not in nodes}
     )
-    return replace(service, tasks=[_with_serving(task, task.id in chosen) for task in service.tasks])
+
+    def changed(task: OverlayTask) -> OverlayTask:
+        serving = task.id in chosen
+        pending = not serving and (task.serving or task.pending or task.id in responding)
+        return (
+            task
+            if (task.serving, task.pending) == (serving, pending)
+            else replace(task, serving=serving, pending=pending)
+        )
+
+    return replace(service, tasks=[changed(task) for task in service.tasks])
 
 
-def _is_usable(task: OverlayTask, reachability: Reachability | None) -> bool:
-    if task.node_down:
-        return reachability is Reachability.RESPONDS
-    return task.serving and reachability is not Reachability.SILENT
-
-
-def _with_serving(task: OverlayTask, serving: bool) -> OverlayTask:
-    return task if task.serving == serving else replace(task, serving=serving, pending=not serving)
+def abandoned(service: OverlayService, nodes: Mapping[str, Reachability]) -> list[OverlayTask]:
+    """The tasks whose open connections should end: both the managers and the probes have given them up, and clients can
+    reconnect to another task. `service`: as from the managers."""
+    gone = [task for task in service.tasks if task.lost and nodes.get(task.node) in LOST]
+    return gone if gone and any(task.serving and nodes.get(task.node) not in LOST for task in service.tasks) else []

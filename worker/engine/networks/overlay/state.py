@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from api.types.dataplane import Overlay, OverlayChange, OverlayService, OverlayTask
-from worker.engine.networks.overlay.routing import Reachability, routed
+from worker.engine.networks.overlay.routing import LOST, Reachability, abandoned, routed
 
 
 class Effect(msgspec.Struct):
@@ -23,6 +23,9 @@ class Effect(msgspec.Struct):
     """(before, after)"""
     assigned: dict[str, OverlayService | None] = msgspec.field(default_factory=dict)
     """The managers' own changes of services, by key; None: removed."""
+    abandoned: dict[str, set[str]] = msgspec.field(default_factory=dict)
+    """By network: the addresses of the tasks that have just become `routing.abandoned`, or have ended on a node
+    that does not respond."""
 
     @property
     def touched(self) -> set[str]:
@@ -71,6 +74,8 @@ class OverlayState:
         self._assigned: dict[str, OverlayService] = {}
         self._nodes: Mapping[str, Reachability] = {}
         self._by_network: dict[str, dict[str, OverlayService]] = {}
+        self._abandoned: dict[str, set[str]] = {}
+        """Addresses by service key."""
 
     def apply(self, change: OverlayChange) -> Effect:
         """Apply a change. Services of unknown networks are left out."""
@@ -100,18 +105,31 @@ class OverlayState:
         effect = Effect()
         self._nodes = nodes
         for key, service in self._assigned.items():
-            self._replace(effect, key, routed(service, nodes))
+            self._route(effect, key, service)
         return effect
 
     def _assign(self, effect: Effect, key: str, service: OverlayService | None) -> None:
         if self._assigned.get(key) == service:
             return
         effect.assigned[key] = service
+        if (before := self._assigned.get(key)) is not None and self._nodes:
+            staying = {task.id for task in service.tasks} if service is not None else set()
+            for task in before.tasks:
+                if task.id not in staying and self._nodes.get(task.node) in LOST:  # its last packets did not arrive
+                    effect.abandoned.setdefault(before.network_id, set()).update(addresses_of(task))
         if service is None:
             del self._assigned[key]
         else:
             self._assigned[key] = service
+        self._route(effect, key, service)
+
+    def _route(self, effect: Effect, key: str, service: OverlayService | None) -> None:
         self._replace(effect, key, service and routed(service, self._nodes))
+        before = self._abandoned.pop(key, set())
+        if service is not None and (tasks := abandoned(service, self._nodes)):
+            self._abandoned[key] = {address for task in tasks for address in addresses_of(task)}
+            if new := self._abandoned[key] - before:
+                effect.abandoned.setdefault(service.network_id, set()).update(new)
 
     def _replace(self, effect: Effect, key: str, after: OverlayService | None) -> None:
         before = self.services.get(key)
@@ -131,7 +149,7 @@ class OverlayState:
                 self.standalone[key] = after
             self._by_network.setdefault(after.network_id, {})[key] = after
 
-    def on(self, network_id: str) -> Iterable[OverlayService]:
+    def on(self, network_id: str) -> Collection[OverlayService]:
         """The services of a network."""
         return self._by_network.get(network_id, {}).values()
 

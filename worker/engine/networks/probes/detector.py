@@ -6,10 +6,10 @@ no CPU, and sends no probes, does not take other nodes for dead.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from worker.engine.networks.overlay.routing import Reachability
+from worker.engine.networks.overlay.routing import LOST, Reachability
 
 TICK_S = 0.1
 """The period of `due`, and of retries."""
@@ -22,7 +22,8 @@ PER_TICK_MAX = 50
 LOST_MAX = 8
 """A node is silent after this many lost probes in a row."""
 RECOVERY_S = 3.0
-"""A silent node must respond for this long. After a reboot it has reported the end of its old tasks by then."""
+"""A silent node that still has its backends must respond for this long. After a reboot it has reported their end by
+then."""
 ROUND_TRIP_MAX_S = 2.0
 
 assert PER_SECOND + IDLE_PER_SECOND < PER_TICK_MAX / TICK_S
@@ -42,29 +43,35 @@ class Peer:
     """A moving average; 0 before the first reply."""
     recovering_s: float | None = None
     """Since when a silent node responds again."""
+    old_tasks: bool = False
+    """Whether it has had backends ever since it last responded."""
 
     @property
     def lost(self) -> bool:
-        return self.reachability in (Reachability.SILENT, Reachability.NO_CONTACT)
+        return self.reachability in LOST
 
 
 class Detector:
     """The state of all probed nodes, by underlay address."""
 
-    def __init__(self) -> None:
+    def __init__(self, lost: Mapping[str, Reachability] | None = None) -> None:
+        """`lost`: the verdicts of the last daemon."""
         self.peers: dict[str, Peer] = {}
+        self._former = dict(lost or {})
+        """The lost nodes that are not probed now. Only a reply ends such a verdict."""
         self._interval_s = {True: INTERVAL_S, False: IDLE_INTERVAL_S}
 
     def watch(self, backends: Collection[str], others: Collection[str]) -> None:
-        """Probe these nodes from now on, and forget all other nodes."""
+        """Probe these nodes from now on."""
         known, self.peers = self.peers, {}
-        for node in (*backends, *others):
-            peer = known.get(node)
-            # A node that has just started its first backend is alive, whatever became of earlier probes.
-            if peer is None or (node in backends and not peer.backend and peer.lost):
-                peer = Peer(backend=False)
+        for node in dict.fromkeys((*backends, *others)):
+            peer = known.pop(node, None) or Peer(backend=False, reachability=self._former.pop(node, None))
+            if node in backends and not peer.backend:
+                peer.sent_s = float("-inf")
             peer.backend = node in backends
+            peer.old_tasks = peer.backend and (peer.old_tasks or not peer.lost)
             self.peers[node] = peer
+        self._former |= {node: peer.reachability for node, peer in known.items() if peer.reachability and peer.lost}
         self._interval_s = {
             True: max(INTERVAL_S, len(backends) / PER_SECOND),
             False: max(IDLE_INTERVAL_S, (len(self.peers) - len(backends)) / IDLE_PER_SECOND),
@@ -78,11 +85,11 @@ class Detector:
         peer.round_trip_s += (sample_s - peer.round_trip_s) * (0.25 if peer.round_trip_s else 1)
         peer.unanswered.clear()
         peer.attempts = 0
-        if peer.reachability is Reachability.SILENT:
+        if peer.reachability is Reachability.SILENT and peer.old_tasks:
             peer.recovering_s = now_s if peer.recovering_s is None else peer.recovering_s
             if now_s - peer.recovering_s < RECOVERY_S:
                 return
-        peer.reachability, peer.recovering_s = Reachability.RESPONDS, None
+        peer.reachability, peer.recovering_s, peer.old_tasks = Reachability.RESPONDS, None, peer.backend
 
     def due(self, now_s: float) -> list[str]:
         """Judge all nodes, and return those to probe now. Call `replied` for all received replies first."""
@@ -102,7 +109,7 @@ class Detector:
         return chosen
 
     def verdicts(self) -> dict[str, Reachability]:
-        return {node: peer.reachability for node, peer in self.peers.items() if peer.reachability is not None}
+        return self._former | {node: peer.reachability for node, peer in self.peers.items() if peer.reachability}
 
     def _is_due(self, peer: Peer, now_s: float) -> bool:
         overdue = bool(peer.unanswered) and now_s - peer.unanswered[0] >= 0.75 * _timeout_s(peer)

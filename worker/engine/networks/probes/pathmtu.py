@@ -1,6 +1,7 @@
 """Measures the path MTU to each node with padded probes that may not be fragmented (RFC 8899). Pure.
 
-The measurement needs no ICMP errors, which many networks drop.
+The measurement needs no ICMP errors, which many networks drop. Every CHECK_S it tries the known size, and all sizes
+only if that is lost. Every RAISE_S it begins with the largest size instead.
 """
 
 from __future__ import annotations
@@ -11,9 +12,9 @@ from dataclasses import dataclass
 SIZES = (1500, 1492, 1480, 1476, 1460, 1450, 1440, 1420, 1410, 1400, 1392, 1380, 1370, 1350, 1320, 1300, 1280, 1200)
 """The usual MTUs of Ethernet, PPPoE, tunnels, clouds and VPNs."""
 TRIES = 3
-"""First the largest size is tried this often, then all sizes."""
-REPLY_S = 2.0
-REPEAT_S = 300.0
+"""First one size is tried this often, then all sizes."""
+TRY_S, REPLY_S = 0.4, 2.0
+CHECK_S, RAISE_S = 10.0, 300.0
 
 
 @dataclass
@@ -21,6 +22,9 @@ class _Path:
     mtu: int = 0
     """The last result; 0 without one."""
     due_s: float = float("-inf")
+    raise_s: float = float("-inf")
+    first: int = SIZES[0]
+    """The size with which the current measurement has begun."""
     tries: int = 0
     largest: int = 0
     """The largest size with a reply in the current measurement."""
@@ -36,23 +40,26 @@ class PathMtu:
         self._paths = {node: self._paths.get(node) or _Path() for node in nodes}
 
     def sizes(self, node: str, now_s: float) -> tuple[int, ...]:
-        """The sizes to send now. Call with each regular probe of a node that has replied to the one before."""
+        """The sizes to send now. Call only while the node responds to other probes."""
         path = self._paths.get(node)
         if path is None or now_s < path.due_s:
             return ()
         if path.tries == 2 * TRIES:
             self._finish(path, now_s)
             return ()
+        if not path.tries:
+            path.first = path.mtu
+            if not path.mtu or now_s >= path.raise_s:
+                path.first, path.raise_s = SIZES[0], now_s + RAISE_S
         path.tries += 1
-        if path.tries == 2 * TRIES:
-            path.due_s = now_s + REPLY_S
-        return SIZES[:1] if path.tries <= TRIES else tuple(size for size in SIZES if size > path.largest)
+        path.due_s = now_s + (REPLY_S if path.tries == 2 * TRIES else TRY_S)
+        return (path.first,) if path.tries <= TRIES else tuple(size for size in SIZES if size > path.largest)
 
     def replied(self, node: str, size: int, now_s: float) -> None:
         path = self._paths.get(node)
         if path is not None and path.tries:
             path.largest = max(path.largest, size)
-            if size == SIZES[0]:
+            if size >= path.first:
                 self._finish(path, now_s)
 
     def of(self, node: str) -> int:
@@ -68,4 +75,4 @@ class PathMtu:
     @staticmethod
     def _finish(path: _Path, now_s: float) -> None:
         path.mtu = path.largest or path.mtu
-        path.due_s, path.tries, path.largest = now_s + REPEAT_S, 0, 0
+        path.due_s, path.tries, path.largest = now_s + CHECK_S, 0, 0

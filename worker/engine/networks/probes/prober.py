@@ -12,12 +12,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
+from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
 from base.taskhealth import busy
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.overlays import Overlays
-from worker.engine.networks.overlay.routing import Reachability
+from worker.engine.networks.overlay.routing import LOST, Reachability
 from worker.engine.networks.probes import packets, paths, sockets
 from worker.engine.networks.probes.detector import ROUND_TRIP_MAX_S, TICK_S, Detector
 from worker.engine.networks.probes.pathmtu import PathMtu
@@ -26,7 +29,8 @@ log = logging.getLogger(__name__)
 
 PATHS_S = 0.5
 """Paths are derived from the whole state, so at most this often while it changes."""
-MEASUREMENTS_PER_TICK = 5
+MEASUREMENTS_PER_TICK = 12
+"""Enough to check the paths to 1,000 nodes at the regular interval."""
 
 
 class PeerStatus(NamedTuple):
@@ -49,18 +53,19 @@ class Prober:
     """One per daemon. Idle while no other node shares an overlay with this one."""
 
     def __init__(
-        self, overlays: Overlays, report: Callable[[Mapping[str, Reachability]], Awaitable[None]], mtu_file: Path
+        self, overlays: Overlays, report: Callable[[Mapping[str, Reachability]], Awaitable[None]], directory: Path
     ) -> None:
         """
         Args:
             report: called when a verdict has changed.
-            mtu_file: keeps `path_mtu` across restarts of the daemon.
+            directory: keeps `path_mtu` and the lost nodes across restarts of the daemon.
         """
         self.path_mtu = 0
         """The smallest MTU of the paths to other nodes; 0 before the first measurement."""
         self._overlays = overlays
         self._report = report
-        self._mtu_file = mtu_file
+        self._mtu_file = directory / "path-mtu"
+        self._lost_file = directory / "lost-nodes"
         self._owner = TaskOwner("prober")
         self._pool = Pool("prober", 1)
         self._detector = Detector()
@@ -74,8 +79,17 @@ class Prober:
         self._senders: dict[bool, socket.socket] = {}
         self._receivers: dict[str, tuple[int, socket.socket]] = {}
         """By network id, with the generation of the namespace."""
+        self._encrypted: set[str] = set()
+        """The nodes that can be probed only on encrypted networks."""
         self._verdicts: dict[str, Reachability] = {}
         self._verdicts_changed = asyncio.Event()
+
+    def restore(self) -> Mapping[str, Reachability]:
+        """Read and return the nodes that the last daemon had lost. Call before `start`."""
+        with suppress(OSError, msgspec.DecodeError):
+            self._verdicts = msgspec.json.decode(self._lost_file.read_bytes(), type=dict[str, Reachability])
+        self._detector = Detector(self._verdicts)
+        return self._verdicts
 
     def start(self) -> None:
         with suppress(OSError, ValueError):
@@ -97,6 +111,10 @@ class Prober:
             if (network := networks.get(self._paths.networks[node][0])) is not None
         ]
 
+    def unreachable(self) -> list[str]:
+        """The nodes to which this node would send traffic, if they responded."""
+        return sorted(node for node in self._paths.backends if self._verdicts.get(node) in LOST)
+
     async def _probe(self) -> None:
         changed = self._overlays.changed
         while True:
@@ -108,6 +126,7 @@ class Prober:
             now_s = time.monotonic()
             self._receive(now_s)
             self._send_due(now_s)
+            self._measure(now_s)
             self._conclude()
             await asyncio.sleep(TICK_S)
 
@@ -122,6 +141,11 @@ class Prober:
             except BaseException:
                 self._verdicts_changed.set()  # for the restarted task
                 raise
+            lost = msgspec.json.encode({node: verdict for node, verdict in self._verdicts.items() if verdict in LOST})
+            try:
+                await to_its_end(self._pool.run(write_durably, self._lost_file, lost))
+            except OSError as error:
+                log.warning("failed to save the results of probes error=%s", error)
 
     async def _update_paths(self) -> None:
         state, present = self._overlays.state, dict(self._overlays.generations)
@@ -149,6 +173,7 @@ class Prober:
         self._working = {node: known for node, known in self._working.items() if found.has(node, known[0])}
         self._detector.watch(found.backends, found.networks)
         self._mtus.keep(plain)
+        self._encrypted = found.networks.keys() - plain
 
     def _receive(self, now_s: float) -> None:
         for network_id in {sent.path.network_id for sent in self._sent.values()} & self._receivers.keys():
@@ -164,7 +189,6 @@ class Prober:
             del self._sent[oldest]
 
     def _send_due(self, now_s: float) -> None:
-        measurements = 0
         for node in self._detector.due(now_s):
             retry = self._detector.peers[node].attempts - 1
             working = self._working.get(node)
@@ -174,12 +198,19 @@ class Prober:
                 continue
             path, mac = working
             self._send(_Sent(node, path, now_s, 0), mac)
-            if not retry and measurements < MEASUREMENTS_PER_TICK and (sizes := self._mtus.sizes(node, now_s)):
-                measurements += 1
+
+    def _measure(self, now_s: float) -> None:
+        measurements = 0
+        for node, working in self._working.items():
+            peer = self._detector.peers[node]
+            if peer.attempts <= 1 and not peer.lost and (sizes := self._mtus.sizes(node, now_s)):
                 plain = self._paths.choose(node, 0)  # ESP would add to the size
-                path, mac = working if path.network_id == plain.network_id else (plain, packets.BROADCAST)
+                path, mac = working if working[0].network_id == plain.network_id else (plain, packets.BROADCAST)
                 for size in sizes:
                     self._send(_Sent(node, path, now_s, size), mac)
+                measurements += 1
+                if measurements == MEASUREMENTS_PER_TICK:
+                    return
 
     def _send(self, probe: _Sent, mac: bytes) -> None:
         network = self._overlays.state.networks.get(probe.path.network_id)
@@ -196,14 +227,17 @@ class Prober:
 
     def _conclude(self) -> None:
         verdicts = self._detector.verdicts()
+        for node in self._encrypted:  # no test has shown that probes pass there
+            if verdicts.get(node) is Reachability.NO_CONTACT:
+                del verdicts[node]
         if verdicts != self._verdicts:
             for node, verdict in verdicts.items():
                 before = self._verdicts.get(node)
                 if node not in self._paths.backends:
                     continue
-                if verdict is Reachability.SILENT and before is not verdict:
+                if verdict in LOST and before not in LOST:
                     log.warning("node does not respond to probes, its tasks get no traffic addr=%s", node)
-                elif before is Reachability.SILENT and before is not verdict:
+                elif before in LOST and verdict not in LOST:
                     log.info("node responds to probes again addr=%s", node)
             self._verdicts = verdicts
             self._verdicts_changed.set()

@@ -1,0 +1,14 @@
+"""A node's address for overlay traffic. Pure."""
+
+from __future__ import annotations
+
+from api.types.objects import Node
+from base.hostport import host_of
+
+
+def underlay(node: Node) -> str:
+    """Where the other nodes send a node's overlay packets."""
+    if node.description is not None and node.description.data_path_addr:
+        return node.description.data_path_addr
+    advertised = host_of(node.manager_status.addr) if node.manager_status is not None else ""
+    return advertised or node.status.addr

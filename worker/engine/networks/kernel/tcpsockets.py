@@ -1,0 +1,38 @@
+"""Aborts TCP sockets of other processes, as `ss --kill` does. Wire format: include/uapi/linux/inet_diag.h."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Sequence
+from typing import NamedTuple
+
+_NETLINK_SOCK_DIAG, _SOCK_DESTROY, _REQUEST_AND_ACK = 4, 21, 5
+_ALL_STATES = _NO_COOKIE = 0xFFFFFFFF
+_MESSAGE = struct.Struct("=IHHII" + "BBxxI" + "2s2s16s16sIII")
+
+
+class Connection(NamedTuple):
+    """As the socket sees it, in network byte order."""
+
+    local: bytes
+    local_port: bytes
+    remote: bytes
+    remote_port: bytes
+
+
+def abort(connections: Sequence[Connection]) -> None:
+    """In the calling thread's namespace. Their owners get ECONNABORTED. Blocking. Raises OSError.
+
+    The kernel's errors are ignored: a forwarded connection has no socket here, and without CONFIG_INET_DIAG_DESTROY a
+    connection ends with its next packet.
+    """
+    if not connections:
+        return
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_SOCK_DIAG) as link:
+        for each in connections:
+            header = (_MESSAGE.size, _SOCK_DESTROY, _REQUEST_AND_ACK, 1, 0)
+            request = (socket.AF_INET if len(each.local) == 4 else socket.AF_INET6, socket.IPPROTO_TCP, _ALL_STATES)
+            ends = (each.local_port, each.remote_port, each.local, each.remote, 0, _NO_COOKIE, _NO_COOKIE)
+            link.send(_MESSAGE.pack(*header, *request, *ends))
+            link.recv(4096)
