@@ -39,6 +39,8 @@ class NodeUsage(Record, frozen=True, kw_only=True):
     disk_size: int = 0
     http_proxy: ProxyUsage | None = None
     """None: the node should run no HTTP proxy."""
+    unreachable: list[str] = []
+    """The underlay addresses of the nodes that have backends for this one, and do not respond to its probes."""
 
     @property
     def tight(self) -> bool:

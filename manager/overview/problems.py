@@ -25,6 +25,7 @@ from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import WAITING
 from manager.orchestrator.progress import progress
+from manager.overview.datapaths import path_problems
 from manager.overview.localvolumes import moves, services_with_data
 from manager.spec import updatestatus
 from manager.store.view import View
@@ -75,6 +76,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     """The problems of the swarm, of all its nodes, and of `services`; the worst first."""
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
     found += proxy_problems(view, observations.usages)
+    found += path_problems(view, observations.usages)
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
 

@@ -21,10 +21,16 @@ COUNTED = 8
 class HostStats:
     """Each call returns the usage since the call before."""
 
-    def __init__(self, directory: Path, http_proxy: Callable[[], ProxyUsage | None] = lambda: None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        http_proxy: Callable[[], ProxyUsage | None] = lambda: None,
+        unreachable: Callable[[], list[str]] = list,
+    ) -> None:
         """`directory`: on the measured disk."""
         self._directory = directory
         self._http_proxy = http_proxy
+        self._unreachable = unreachable
         self._ticks = ticks(STAT.read_text())
         self._last: NodeUsage | None = None
 
@@ -41,6 +47,7 @@ class HostStats:
             disk_bytes=used,
             disk_size=size,
             http_proxy=self._http_proxy(),
+            unreachable=self._unreachable(),
         )
         self._ticks = now
         return self._last

@@ -107,6 +107,8 @@ class NetworkApi(Protocol):
 
     def http_proxy_usage(self) -> ProxyUsage | None: ...
 
+    def unreachable_nodes(self) -> list[str]: ...
+
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
     async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None:
@@ -175,6 +177,9 @@ class EngineAdapter:
 
     def http_proxy_usage(self) -> ProxyUsage | None:
         return self._networks.http_proxy_usage()
+
+    def unreachable_nodes(self) -> list[str]:
+        return self._networks.unreachable_nodes()
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""

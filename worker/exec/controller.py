@@ -47,6 +47,9 @@ class TaskEngine(Protocol):
         trying."""
         ...
 
+    def unreachable_nodes(self) -> list[str]:
+        """See `NodeUsage.unreachable`."""
+
     def http_proxy_usage(self) -> ProxyUsage | None:
         """None on a node that should run no HTTP proxy."""
         ...

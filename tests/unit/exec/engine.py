@@ -84,6 +84,9 @@ class FakeEngine:
         self.boxes[task_id].health = health
         self.boxes[task_id].changed.set()
 
+    def unreachable_nodes(self) -> list[str]:
+        return []
+
     def http_proxy_usage(self) -> None:
         return None
 

@@ -1,0 +1,37 @@
+"""Problems of the paths between nodes."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.objects import NodeDescription, NodeState
+from api.types.swarm import IPAMPool
+from api.types.usage import NodeUsage
+from manager.overview.datapaths import path_problems
+from tests.support.manager_networks import fill, network, node
+from tests.support.manager_store import new_store
+
+
+@pytest.mark.parametrize(
+    ("reports", "expected"),
+    [
+        ({"a": "b", "b": "a"}, ["Node b is unreachable on overlay networks from a"]),
+        ({"a": "bc", "b": "a", "c": "a"}, ["Node a is unreachable on overlay networks from b, c"]),
+        ({"a": "d", "d": "a"}, []),
+        ({"a": "x"}, []),
+    ],
+)
+async def test_a_broken_path_between_ready_nodes_is_reported_once(reports: dict[str, str], expected: list[str]) -> None:
+    store, _ = new_store()
+    await fill(store, *(node(name, name) for name in "abc"), node("d", "d", NodeState.DOWN))
+    usages = {name: NodeUsage(unreachable=list(others)) for name, others in reports.items()}
+    assert [problem.what for problem in path_problems(store.view(), usages)] == expected
+
+
+@pytest.mark.parametrize(("mtu", "expected"), [(1330, []), (1320, ["a"]), (0, [])])
+async def test_a_path_that_is_too_narrow_for_ipv6_is_reported(mtu: int, expected: list[str]) -> None:
+    store, _ = new_store()
+    narrow = replace(node("a", "a"), description=NodeDescription(hostname="a", data_path_mtu=mtu))
+    await fill(store, narrow, network("four"), replace(network("six"), pool6=IPAMPool(subnet="fd00::/64")))
+    assert [problem.name for problem in path_problems(store.view(), {})] == expected
