@@ -17,6 +17,7 @@ import pytest
 from lab import swarm
 from lab.lab import Lab
 from lab.wait import until
+from tests.e2e.network_faults import CONTROL, VXLAN, blocked
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
 from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
 from tests.support.swarm_cli import HOSTS, cli, wait_running
@@ -59,25 +60,6 @@ def cut_off(lab: Lab, host: str) -> Iterator[None]:
         yield
     finally:
         lab.heal()
-
-
-VXLAN, CONTROL = "udp dport 4789", "tcp dport 2377"
-
-
-@contextmanager
-def blocked(lab: Lab, host: str, *matches: str) -> Iterator[None]:
-    """A firewall on the host drops what matches, and its responses, in both directions."""
-    both = [form for match in matches for form in (match, match.replace("dport", "sport"))]
-    rules = "".join(f"add rule inet fault {hook} {form} drop\n" for hook in ("input", "output") for form in both)
-    chains = "".join(
-        f"add chain inet fault {hook} {{ type filter hook {hook} priority -200; }}\n" for hook in ("input", "output")
-    )
-    done = lab.run(host, "sh", "-c", 'printf "%s" "$1" | nft -f -', "sh", f"add table inet fault\n{chains}{rules}")
-    assert done.returncode == 0, done.stderr
-    try:
-        yield
-    finally:
-        lab.run(host, "nft", "delete", "table", "inet", "fault")
 
 
 def test_a_node_cut_off_is_right_again_after(served: Lab) -> None:
