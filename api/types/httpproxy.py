@@ -121,6 +121,11 @@ class HttpCertificate(Record, frozen=True, kw_only=True):
     not_after: int = 0
     renewal_requested: bool = False
     order: AcmeOrder | None = None
+    """Host names that are ordered together have the same key and URL."""
+    renew_at: int = 0
+    """In the window that the CA suggests (RFC 9773); 0 without one."""
+    renewal_check_at: int = 0
+    """When to ask the CA for that window; 0 before the first time."""
 
     def __repr__(self) -> str:
         return f"HttpCertificate(id={self.id!r}, source={self.source!r})"

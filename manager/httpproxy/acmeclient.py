@@ -9,13 +9,14 @@ import contextlib
 import os
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 from email.utils import parsedate_to_datetime
 from typing import Any, NamedTuple
 
 import requests
 from acme import challenges, client, errors, messages
-from josepy import b64, jwa, jwk
+from josepy import b64, json_util, jwa, jwk
 from josepy import errors as jose_errors
 
 from api.types.httpproxy import AcmeSettings
@@ -30,11 +31,22 @@ _PASSING_ERRORS = ("badNonce", "serverInternal", "rateLimited", "orderNotReady")
 
 
 class AcmeError(Exception):
-    def __init__(self, message: str, *, refused: bool, retry_after_s: float = 0) -> None:
-        """`refused`: the CA has rejected the account or the order, so that repeating the request is of no use."""
-        super().__init__(" ".join(message.split())[:ERROR_LENGTH_MAX])
+    def __init__(
+        self, message: str, *, refused: bool, retry_after_s: float = 0, hosts: Mapping[str, str] | None = None
+    ) -> None:
+        """
+        Args:
+            refused: the CA has rejected the account or the order, so that repeating the request is of no use.
+            hosts: the reason for each name that the CA has rejected, if it names them.
+        """
+        super().__init__(_one_line(message))
+        self.hosts = {host: _one_line(reason) for host, reason in (hosts or {}).items()}
         self.refused = refused
         self.retry_after_s = retry_after_s
+
+
+class _ReplacingOrder(messages.NewOrder):
+    replaces: str = json_util.field("replaces")
 
 
 class Progress(NamedTuple):
@@ -71,8 +83,7 @@ class AcmeClient:
     def log_in(self) -> None:
         """Create the account, or find it by its key."""
         with self._requests():
-            directory = client.ClientV2.get_directory(self._settings.directory, self._network)
-            self._client = client.ClientV2(directory, self._network)
+            self._read_directory()
             new = messages.NewRegistration.from_data(email=self._settings.email or None, terms_of_service_agreed=True)
             try:
                 self._client.new_account(new)
@@ -83,42 +94,75 @@ class AcmeClient:
                 if new.contact:
                     self._post(existing.location, messages.UpdateRegistration(contact=new.contact))
 
-    def place_order(self, host: str) -> str:
-        """Returns the order's URL."""
+    def place_order(self, hosts: Sequence[str], replaces: str) -> str:
+        """Returns the order's URL. `replaces`: the `x509.renewal_id` of the present certificate, if there is one. A CA
+        may exempt such an order from its rate limits."""
         with self._requests():
-            identifier = messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host)
-            response = self._post(self._client.directory["newOrder"], messages.NewOrder(identifiers=[identifier]))
-            return str(response.headers["Location"])
+            url = self._client.directory["newOrder"]
+            identifiers = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host) for host in hosts]
+            if replaces and self._renewal_url():
+                try:
+                    response = self._post(url, _ReplacingOrder(identifiers=identifiers, replaces=replaces))
+                    return str(response.headers["Location"])
+                except (messages.Error, errors.ClientError):  # such as alreadyReplaced, after a failed order
+                    if self._status == 429:
+                        raise
+            return str(self._post(url, messages.NewOrder(identifiers=identifiers)).headers["Location"])
 
-    def advance(self, url: str, request_pem: bytes) -> Progress:
+    def advance(self, url: str, key_pem: bytes) -> Progress:
         """Take the step that the order's status calls for. The status comes from the CA, so no step is taken twice."""
         with self._requests():
             order = messages.Order.from_json(self._post(url).json())
             if order.status == messages.STATUS_VALID:
                 return Progress(self._post(order.certificate).content, 0)
             if order.status == messages.STATUS_READY:
+                request_pem = x509.signing_request((each.value for each in order.identifiers), key_pem)
                 self._client.begin_finalization(messages.OrderResource(body=order, uri=url, csr_pem=request_pem))
             elif order.status != messages.STATUS_PROCESSING:
                 poll_s = self._retry_after_s
-                for authorization_url in order.authorizations:
-                    self._authorize(authorization_url)
-                if order.status != messages.STATUS_PENDING:
-                    raise AcmeError(_describe(order.error) if order.error else "the order is invalid", refused=True)
+                self._authorize(order)
                 self._retry_after_s = max(self._retry_after_s, poll_s)
             return Progress(b"", max(self._retry_after_s, POLL_S))
 
-    def _authorize(self, url: str) -> None:
-        authorization = messages.Authorization.from_json(self._post(url).json())
-        challenge = next((each for each in authorization.challenges if isinstance(each.chall, challenges.HTTP01)), None)
-        if authorization.status == messages.STATUS_VALID:
-            return
-        if challenge is None:
-            raise AcmeError("the CA offers no HTTP-01 challenge for this name", refused=True)
-        if authorization.status != messages.STATUS_PENDING:
-            reason = _describe(challenge.error) if challenge.error else f"authorization {authorization.status.name}"
-            raise AcmeError(reason, refused=True)
-        if challenge.status == messages.STATUS_PENDING:
-            self._client.answer_challenge(challenge, challenge.chall.response(self._key))
+    def renewal_window(self, renewal_id: str) -> tuple[tuple[int, int] | None, float]:
+        """The times between which the CA suggests to renew a certificate, if it does, and when to ask again."""
+        with self._requests():
+            self._read_directory()
+            if not renewal_id or not self._renewal_url():
+                return None, 0
+            window = self._network.get(f"{self._renewal_url()}/{renewal_id}").json()["suggestedWindow"]
+            start, end = (x509.to_ns(datetime.fromisoformat(window[key])) for key in ("start", "end"))
+            return (start, end) if start <= end else None, self._retry_after_s
+
+    def _read_directory(self) -> None:
+        directory = client.ClientV2.get_directory(self._settings.directory, self._network)
+        self._client = client.ClientV2(directory, self._network)
+
+    def _renewal_url(self) -> str:
+        return str(getattr(self._client.directory, "renewalInfo", "")).rstrip("/")
+
+    def _authorize(self, order: Any) -> None:
+        """Answers the open challenges. Raises AcmeError once all names of a failed order have their result."""
+        rejected, validating, pending = {}, False, order.status == messages.STATUS_PENDING
+        for url in order.authorizations:
+            authorization = self._post(url).json()  # the library cannot parse the status `expired`
+            host, status = authorization["identifier"]["value"], authorization["status"]
+            if status == "valid":
+                continue
+            offered = [each for each in authorization.get("challenges", ()) if each["type"] == challenges.HTTP01.typ]
+            if status != "pending":
+                error = offered[0].get("error") if offered else None
+                rejected[host] = _describe(messages.Error.from_json(error)) if error else f"authorization {status}"
+            elif not offered:
+                rejected[host] = "the CA offers no HTTP-01 challenge for this name"
+            elif offered[0]["status"] == "processing":
+                validating = True
+            elif pending and offered[0]["status"] == "pending":
+                challenge = messages.ChallengeBody.from_json(offered[0])
+                self._client.answer_challenge(challenge, challenge.chall.response(self._key))
+        if (rejected or not pending) and not validating:
+            reason = _describe(order.error) if order.error else "the order is invalid"
+            raise AcmeError(next(iter(rejected.values()), reason), refused=True, hosts=rejected)
 
     def _post(self, url: str, body: object = None) -> Any:
         """Without a body, a POST-as-GET."""
@@ -140,7 +184,9 @@ class AcmeClient:
                 yield
         except messages.Error as error:
             refused = error.code not in _PASSING_ERRORS and self._status < 500
-            raise AcmeError(_describe(error), refused=refused, retry_after_s=self._retry_after_s) from None
+            parts = (error, *(error.subproblems or ()))
+            hosts = {each.identifier.value: _describe(each) for each in parts if each.identifier and refused}
+            raise AcmeError(_describe(error), refused=refused, retry_after_s=self._retry_after_s, hosts=hosts) from None
         except (requests.RequestException, OSError) as error:
             if isinstance(error, ValueError) and self._status:
                 raise self._unexpected(error) from None
@@ -162,6 +208,10 @@ def retry_after_s(header: str, now_s: float) -> float:
         return max(float(int(header)) if header.isdecimal() else parsedate_to_datetime(header).timestamp() - now_s, 0)
     except (ValueError, OverflowError):
         return 0
+
+
+def _one_line(message: str) -> str:
+    return " ".join(message.split())[:ERROR_LENGTH_MAX]
 
 
 def _describe(error: Any) -> str:

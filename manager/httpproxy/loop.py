@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import importlib
 import logging
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotSupported
-from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
+from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.wire.httplabels import ACME, INTERNAL, SECRET
 from base.clock import NS
 from manager.httpproxy import renewal, x509
 from manager.httpproxy.routes import config_of
-from manager.httpproxy.settings import with_ca
+from manager.httpproxy.settings import change_certificates, with_ca
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -25,12 +25,20 @@ from manager.store.watch import Watch
 log = logging.getLogger(__name__)
 
 TABLES: Final = ("services", "http_config", "http_certificates")
-ORDERS_MAX: Final = 2
+JOBS_MAX: Final = 2
 """At the same time. Each takes a thread of the event loop's default executor during its requests."""
 CHECK_S: Final = 30.0
 """The longest wait: the clock may jump, and the last manager may have been upgraded."""
 PAUSE_S: Final = 0.05
 ISSUES_PER_TRANSACTION: Final = 20
+
+
+class Job(NamedTuple):
+    """An order for these host names, or with `checked_pem` a request for the renewal window of their certificate."""
+
+    hosts: list[str]
+    directory: str
+    checked_pem: bytes = b""
 
 
 class CertificateLoop:
@@ -44,64 +52,93 @@ class CertificateLoop:
         self._store = store
         self._check_level = check_level
         self._nodes_have = nodes_have
-        self._ordering: set[str] = set()
+        self._jobs: list[Job] = []
 
     async def run(self) -> None:
         """Runs until cancelled."""
         async with self._store.watch(TABLES) as watch, asyncio.TaskGroup() as group:
             while True:
                 due, next_ns = await self._store.update(Component.MANAGER, self._update)
-                for host in [host for host in due if host not in self._ordering][: ORDERS_MAX - len(self._ordering)]:
-                    self._ordering.add(host)
-                    group.create_task(self._order(host, watch), name=f"acme/{host}")
+                for job in due[: JOBS_MAX - len(self._jobs)]:
+                    self._jobs.append(job)
+                    group.create_task(self._run_job(job, watch), name=f"acme/{job.hosts[0]}")
                 await watch.next(min(max(next_ns - self._store.clock.now_ns(), 0) / NS, CHECK_S))
                 await asyncio.sleep(PAUSE_S)
 
-    def _update(self, batch: Batch) -> tuple[list[str], int]:
-        """Returns the host names that are due for an ACME order, and the time of the next work."""
+    def _update(self, batch: Batch) -> tuple[list[Job], int]:
+        """Returns the jobs that are due, and the time of the next work."""
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
-        wanted = renewal.wanted(view)
+        wanted, busy = renewal.wanted(view), {host for job in self._jobs for host in job.hosts}
         try:
             if wanted:
                 self._check_level(view)
         except NotSupported:
             return [], times[0]
         for certificate in view.all(HttpCertificate):
-            unused = certificate.id not in wanted and certificate.id not in self._ordering
+            unused = certificate.id not in wanted and certificate.id not in busy
             if unused and renewal.removed_at(certificate) <= batch.now and not batch.full:
                 batch.delete(certificate)
         config = config_of(view)
         if INTERNAL in wanted.values():
             config = with_ca(batch)
-        due: list[tuple[int, str]] = []
+        from_ca: dict[str, HttpCertificate] = {}
         for host, tls in wanted.items():
             certificate = view.get(HttpCertificate, host) or HttpCertificate(id=host)
             source = renewal.source_of(view, config, tls)
-            due_ns = renewal.due_at(certificate, source) if source and host not in self._ordering else None
+            due_ns = renewal.due_at(certificate, source) if source and host not in busy else None
             if due_ns is None:
                 continue
+            if tls == ACME:
+                from_ca[host] = certificate
             if due_ns > batch.now:
                 times.append(due_ns)
-            elif tls == ACME:
-                due.append((due_ns, host))
-            elif len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes this loop for the rest
+            elif tls != ACME and len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes this loop for the rest
                 _issue(batch, config, certificate, source)
-        return [host for _, host in sorted(due)], min(times)
+        return _jobs(view, from_ca, config.acme.directory, batch.now), min(times)
 
-    async def _order(self, host: str, watch: Watch) -> None:
+    async def _run_job(self, job: Job, watch: Watch) -> None:
         try:
-            await asyncio.to_thread(importlib.import_module, "manager.httpproxy.orders")
-            from manager.httpproxy.orders import Order
-
-            config = await self._store.update(Component.MANAGER, _with_account_key)
-            if renewal.source_of(self._store.view(), config, ACME):
-                await Order(self._store, config, host, self._nodes_have).run()
-        except Exception:  # whatever a CA sends, it must not end the leader's other loops
-            log.exception("certificate order failed host=%s", host)
-            await asyncio.sleep(CHECK_S)
+            await self._talk_to_ca(job)
+        except Exception as error:  # whatever a CA sends, it concerns only these host names
+            log.exception("certificate order failed hosts=%s", ",".join(job.hosts))
+            await self._record(job, _internal(error))
         finally:
-            self._ordering.discard(host)
+            self._jobs.remove(job)
             watch.wake()
+
+    async def _talk_to_ca(self, job: Job) -> None:
+        await asyncio.to_thread(importlib.import_module, "manager.httpproxy.orders")
+        from manager.httpproxy.orders import Order, check_window
+
+        config = await self._store.update(Component.MANAGER, _with_account_key)
+        if renewal.source_of(self._store.view(), config, ACME) != job.directory:
+            return
+        if job.checked_pem:
+            await check_window(self._store, config, job.hosts, job.checked_pem)
+        else:
+            await Order(self._store, config, job.hosts, self._nodes_have).run()
+
+    async def _record(self, job: Job, error: str) -> None:
+        def failed(certificate: HttpCertificate, now: int) -> HttpCertificate:
+            if job.checked_pem:
+                return renewal.with_window(certificate, None, 0, now)
+            return renewal.with_failure(certificate, job.directory, error, now)
+
+        try:
+            await change_certificates(self._store, job.hosts, failed)
+        except ShoalError:
+            await asyncio.sleep(CHECK_S)
+
+
+def _jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:
+    """Orders come first."""
+    orders = [Job(hosts, directory) for hosts in renewal.orders_due(view, idle, directory, now)]
+    ordered = {host for job in orders for host in job.hosts}
+    checks: dict[bytes, list[str]] = {}
+    for host, certificate in idle.items():
+        if certificate.source == directory and certificate.renewal_check_at <= now and host not in ordered:
+            checks.setdefault(certificate.pem, []).append(host)
+    return [*orders, *(Job(hosts, directory, pem) for pem, hosts in checks.items())]
 
 
 def _issue(batch: Batch, config: HttpConfig, certificate: HttpCertificate, source: str) -> None:
@@ -113,10 +150,10 @@ def _issue(batch: Batch, config: HttpConfig, certificate: HttpCertificate, sourc
             bundle = _from_secret(batch, certificate, source)
         batch.put(renewal.issued(certificate, source, bundle))
     except InvalidArgument as error:
-        batch.put(_failed(certificate, source, error.message, batch.now))
+        batch.put(renewal.with_failure(certificate, source, error.message, batch.now))
     except Exception as error:
         log.exception("cannot issue a certificate host=%s", certificate.id)
-        batch.put(_failed(certificate, source, _internal(error), batch.now))
+        batch.put(renewal.with_failure(certificate, source, _internal(error), batch.now))
 
 
 def _from_secret(batch: Batch, present: HttpCertificate, source: str) -> x509.Bundle:
@@ -129,11 +166,6 @@ def _from_secret(batch: Batch, present: HttpCertificate, source: str) -> x509.Bu
     if (reason := bundle.invalid_because(batch.now)) and present.not_before <= batch.now < present.not_after:
         raise InvalidArgument(f"cannot use the secret: {reason}")
     return bundle
-
-
-def _failed(certificate: HttpCertificate, source: str, error: str, now: int) -> HttpCertificate:
-    order = renewal.order_of(certificate, source) or AcmeOrder(directory=source)
-    return replace(certificate, order=renewal.failed(order, error, now, refused=False))
 
 
 def _internal(error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""Gets the certificate of one host name from an ACME server.
+"""Gets one certificate for several host names from an ACME server.
 
 The key and the order's URL are committed before the steps that depend on them. A new leader continues the stored
 order, so a certificate is never issued twice. If a leader dies between placing an order and committing its URL, that
@@ -10,7 +10,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,8 +20,8 @@ from msgspec.structs import replace
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
 from manager.httpproxy import renewal, x509
 from manager.httpproxy.acmeclient import AcmeClient, AcmeError
-from manager.store.store import Batch, Store
-from manager.store.transitions import Component
+from manager.httpproxy.settings import change_certificates
+from manager.store.store import Store
 
 log = logging.getLogger(__name__)
 
@@ -31,35 +33,61 @@ NODES_S, NODES_POLL_S = 15.0, 0.1
 class Order:
     """One attempt."""
 
-    def __init__(self, store: Store, config: HttpConfig, host: str, nodes_have: Callable[[int], bool]) -> None:
+    def __init__(
+        self, store: Store, config: HttpConfig, hosts: Sequence[str], nodes_have: Callable[[int], bool]
+    ) -> None:
         """`nodes_have`: whether all nodes have applied the store up to an index."""
         self._store = store
         self._config = config
-        self._host = host
+        self._directory = config.acme.directory
+        self._hosts = hosts
         self._nodes_have = nodes_have
 
     async def run(self) -> None:
         """Stores the certificate or the failure."""
-        stored = self._store.view().get(HttpCertificate, self._host)
-        order, directory = stored.order if stored is not None else None, self._config.acme.directory
-        if order is None or order.directory != directory:
-            order = await self._save(AcmeOrder(directory=directory, key_pem=x509.new_key()))
+        first = self._store.view().get(HttpCertificate, self._hosts[0]) or HttpCertificate(id=self._hosts[0])
+        order = self._order_of(first)
+        key_pem, url = order.key_pem if order.url else x509.new_key(), order.url
         client = AcmeClient(self._config.acme, self._config.acme_key_pem)
         try:
+            await self._save(key_pem, url)
             await self._wait_for_nodes()
             await asyncio.to_thread(client.log_in)
-            if not order.url:
-                order = await self._save(replace(order, url=await asyncio.to_thread(client.place_order, self._host)))
-            bundle = await self._complete(client, order)
+            if not url:
+                replaces = x509.renewal_id(first.pem) if first.source == self._directory else ""
+                url = await asyncio.to_thread(client.place_order, self._hosts, replaces)
+                await self._save(key_pem, url)
+            bundle = await self._complete(client, key_pem, url)
         except AcmeError as error:
-            log.warning("certificate order failed host=%s error=%r", self._host, str(error))
-            now, delay_s = self._store.clock.now_ns(), error.retry_after_s
-            await self._save(renewal.failed(order, str(error), now, refused=error.refused, retry_after_s=delay_s))
+            log.warning("certificate order failed hosts=%s error=%r", ",".join(self._hosts), str(error))
+            await change_certificates(self._store, self._hosts, partial(self._failed, error))
         else:
-            await self._change(lambda certificate: renewal.issued(certificate, directory, bundle))
-            log.info("certificate issued host=%s", self._host)
+            await change_certificates(
+                self._store, self._hosts, lambda each, _: renewal.issued(each, self._directory, bundle)
+            )
+            log.info("certificate issued hosts=%s", ",".join(self._hosts))
         finally:
             client.close()
+
+    def _order_of(self, certificate: HttpCertificate) -> AcmeOrder:
+        return renewal.order_of(certificate, self._directory) or AcmeOrder(directory=self._directory)
+
+    async def _save(self, key_pem: bytes, url: str) -> None:
+        def with_order(certificate: HttpCertificate, _: int) -> HttpCertificate:
+            return replace(certificate, order=replace(self._order_of(certificate), key_pem=key_pem, url=url))
+
+        await change_certificates(self._store, self._hosts, with_order)
+
+    def _failed(self, error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
+        """If the CA has rejected only some names, the others are ordered again at once. A CA may name a single one only
+        in its message."""
+        order, words = self._order_of(certificate), re.findall(r"[a-z0-9.-]*[a-z0-9]", str(error))
+        rejected = [host for host in self._hosts if host in (error.hosts or words)] if error.refused else []
+        if rejected and certificate.id not in rejected:
+            return replace(certificate, order=replace(order, url=""))
+        reason = error.hosts.get(certificate.id, str(error))
+        failed = renewal.failed(order, reason, now, refused=error.refused, retry_after_s=error.retry_after_s)
+        return replace(certificate, order=failed)
 
     async def _wait_for_nodes(self) -> None:
         """The CA may send its challenge to any node, and counts a failed validation against a limit."""
@@ -69,30 +97,32 @@ class Order:
                 while not self._nodes_have(index):
                     await asyncio.sleep(NODES_POLL_S)
 
-    async def _complete(self, client: AcmeClient, order: AcmeOrder) -> x509.Bundle:
-        request_pem = x509.signing_request(self._host, order.key_pem)
+    async def _complete(self, client: AcmeClient, key_pem: bytes, url: str) -> x509.Bundle:
         deadline_s = self._store.clock.monotonic() + ATTEMPT_S
-        while not (progress := await asyncio.to_thread(client.advance, order.url, request_pem)).chain_pem:
+        while not (progress := await asyncio.to_thread(client.advance, url, key_pem)).chain_pem:
             if self._store.clock.monotonic() + progress.poll_s > deadline_s:
                 raise AcmeError("the CA is still processing the order", refused=False, retry_after_s=progress.poll_s)
             await asyncio.sleep(progress.poll_s)
         try:
-            bundle = x509.read_bundle(progress.chain_pem + b"\n" + order.key_pem)
+            bundle = x509.read_bundle(progress.chain_pem + b"\n" + key_pem)
         except ValueError as error:
             raise AcmeError(f"cannot use the CA's response: {error}", refused=True) from None
-        if not bundle.covers(self._host):
+        if not all(map(bundle.covers, self._hosts)):
             raise AcmeError("the CA has issued a certificate for another name", refused=True)
         # Such a certificate would be ordered again at once, without end.
         if renewal.renews_at(renewal.issued(HttpCertificate(id=""), "", bundle)) <= self._store.clock.now_ns():
             raise AcmeError("the new certificate is due for renewal already: check the leader's clock", refused=True)
         return bundle
 
-    async def _save(self, order: AcmeOrder) -> AcmeOrder:
-        await self._change(lambda certificate: replace(certificate, order=order))
-        return order
 
-    async def _change(self, change: Callable[[HttpCertificate], HttpCertificate]) -> None:
-        def put(batch: Batch) -> None:
-            batch.put(change(batch.view.get(HttpCertificate, self._host) or HttpCertificate(id=self._host)))
-
-        await self._store.update(Component.MANAGER, put)
+async def check_window(store: Store, config: HttpConfig, hosts: Sequence[str], pem: bytes) -> None:
+    """Asks the CA when to renew the certificate that these host names share."""
+    client = AcmeClient(config.acme, config.acme_key_pem)
+    window, retry_after_s = None, 0.0
+    try:
+        window, retry_after_s = await asyncio.to_thread(client.renewal_window, x509.renewal_id(pem))
+    except AcmeError as error:  # the certificate is renewed at the time that it has
+        log.warning("cannot get the renewal window hosts=%s error=%r", ",".join(hosts), str(error))
+    finally:
+        client.close()
+    await change_certificates(store, hosts, lambda each, now: renewal.with_window(each, window, retry_after_s, now))

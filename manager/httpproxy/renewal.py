@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,6 +21,14 @@ UNREACHABLE_BACKOFF_S: Final = (5, 900)
 REFUSED_BACKOFF_S: Final = (60, 6 * 3600)
 """After a refusal. This makes at most five attempts in an hour, which is a common limit for failed validations."""
 RETRY_AFTER_MAX_S: Final = 14 * 86400
+TOGETHER_NS: Final = 30 * NS
+"""An order includes the service's other names that are due within this time."""
+NAMES_BYTES_MAX: Final = 3000
+"""Of one certificate, which must fit into `x509.BUNDLE_BYTES_MAX` with its chain."""
+WINDOW_CHECK_S: Final = (60, 6 * 3600, 86400)
+"""(shortest, default, longest) time between two requests for a certificate's renewal window."""
+FIRST_WINDOW_DELAY_NS: Final = 3600 * NS
+"""If a CA asked to renew each new certificate at once, orders would never end."""
 
 
 def wanted(view: View) -> dict[str, str]:
@@ -36,8 +47,26 @@ def source_of(view: View, config: HttpConfig, tls: str) -> str:
 
 
 def renews_at(certificate: HttpCertificate) -> int:
-    """After two thirds of its lifetime."""
-    return certificate.not_before + (certificate.not_after - certificate.not_before) * 2 // 3
+    """When the CA suggests it, or else after two thirds of its lifetime."""
+    return certificate.renew_at or certificate.not_before + (certificate.not_after - certificate.not_before) * 2 // 3
+
+
+def with_window(
+    certificate: HttpCertificate, window: tuple[int, int] | None, retry_after_s: float, now: int
+) -> HttpCertificate:
+    """After a request for the renewal window. The time in the window depends on the certificate, so that it is the same
+    for all its names and after each request. A tenth of the lifetime is always left for failed orders."""
+    shortest_s, default_s, longest_s = WINDOW_CHECK_S
+    check_at = now + int(min(max(retry_after_s or default_s, shortest_s), longest_s) * NS)
+    if window is None:
+        return replace(certificate, renewal_check_at=check_at)
+    start, end = window
+    renew_at = start + (end - start) * zlib.crc32(certificate.pem) // 2**32
+    if not certificate.renewal_check_at and renew_at < now:
+        renew_at = now + FIRST_WINDOW_DELAY_NS
+        check_at = max(check_at, renew_at)
+    latest = certificate.not_after - (certificate.not_after - certificate.not_before) // 10
+    return replace(certificate, renew_at=min(renew_at, latest), renewal_check_at=check_at)
 
 
 def order_of(certificate: HttpCertificate, source: str) -> AcmeOrder | None:
@@ -54,6 +83,34 @@ def due_at(certificate: HttpCertificate, source: str) -> int | None:
     if source.startswith(SECRET):
         return None
     return 0 if certificate.renewal_requested else renews_at(certificate)
+
+
+def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> Iterator[list[str]]:
+    """The host names of each order to place or continue, the longest due first. A CA limits the certificates for a
+    domain, so the names of a service share one. `idle`: those that need ACME, and that no attempt is working on."""
+    due = {host: due_at(certificate, directory) or 0 for host, certificate in idle.items()}
+    orders = {
+        host: order_of(certificate, directory) or AcmeOrder(directory=directory) for host, certificate in idle.items()
+    }
+    siblings = {host: labels.hosts for _, labels in routed_services(view) for host in labels.hosts}
+    for first in sorted((host for host in due if due[host] <= now), key=due.__getitem__):
+        if first not in due:
+            continue
+        if url := orders[first].url:
+            hosts = [host for host in due if orders[host].url == url]
+        else:
+            soon = (host for host in siblings[first] if host in due and due[host] <= now + TOGETHER_NS)
+            others = [
+                host for host in soon if host != first and not orders[host].url and orders[host].retry_after <= now
+            ]
+            hosts = _fitting([first, *others])
+        for host in hosts:
+            del due[host]
+        yield hosts
+
+
+def _fitting(hosts: Sequence[str]) -> list[str]:
+    return [host for host, total in zip(hosts, accumulate(map(len, hosts)), strict=True) if total <= NAMES_BYTES_MAX]
 
 
 def removed_at(certificate: HttpCertificate) -> int:
@@ -73,6 +130,12 @@ def issued(certificate: HttpCertificate, source: str, bundle: Bundle) -> HttpCer
         not_before=bundle.not_before,
         not_after=bundle.not_after,
     )
+
+
+def with_failure(certificate: HttpCertificate, source: str, error: str, now: int) -> HttpCertificate:
+    """For an error that is not the CA's."""
+    order = order_of(certificate, source) or AcmeOrder(directory=source)
+    return replace(certificate, order=failed(order, error, now, refused=False))
 
 
 def failed(order: AcmeOrder, error: str, now: int, *, refused: bool, retry_after_s: float = 0) -> AcmeOrder:

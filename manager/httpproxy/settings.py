@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable
 from ipaddress import ip_network
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -71,12 +72,35 @@ class HttpSettings:
                     f"cannot renew the certificate of {host} now: the CA has asked to wait until "
                     f"{timestamp(order.retry_after)}. The order is repeated then"
                 )
-            batch.put(replace(certificate, renewal_requested=True, order=order and replace(order, retry_at=0)))
+            for each in [certificate, *_ordered_with(batch, certificate)]:
+                batch.put(replace(each, renewal_requested=True, order=each.order and replace(each.order, retry_at=0)))
 
         await self._store.update(Component.CONTROL_API, change)
 
     async def internal_ca(self, operation: ops.GetInternalCa) -> str:
         return (await self._store.update(Component.CONTROL_API, with_ca)).ca_certificate_pem.decode()
+
+
+def _ordered_with(batch: Batch, certificate: HttpCertificate) -> list[HttpCertificate]:
+    """The other host names that have the same certificate from a CA, or that were in the same failed order."""
+
+    def shared(each: HttpCertificate) -> bytes:
+        return each.pem if each.source.startswith("https://") else each.order.key_pem if each.order else b""
+
+    others = (each for each in batch.view.all(HttpCertificate) if each.id != certificate.id)
+    return [each for each in others if shared(each) == shared(certificate) != b""]
+
+
+async def change_certificates(
+    store: Store, hosts: Iterable[str], change: Callable[[HttpCertificate, int], HttpCertificate]
+) -> None:
+    """In one transaction. `change` also gets the time."""
+
+    def put(batch: Batch) -> None:
+        for host in hosts:
+            batch.put(change(batch.view.get(HttpCertificate, host) or HttpCertificate(id=host), batch.now))
+
+    await store.update(Component.MANAGER, put)
 
 
 def with_ca(batch: Batch) -> HttpConfig:

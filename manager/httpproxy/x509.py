@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import datetime
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from cryptography import x509
@@ -93,10 +95,21 @@ def load_key(key_pem: bytes) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def signing_request(host: str, key_pem: bytes) -> bytes:
+def signing_request(hosts: Iterable[str], key_pem: bytes) -> bytes:
     request = x509.CertificateSigningRequestBuilder(x509.Name([]))
-    request = request.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
+    request = request.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, hosts)), critical=False)
     return request.sign(load_key(key_pem), hashes.SHA256()).public_bytes(_PEM)
+
+
+def renewal_id(pem: bytes) -> str:
+    """Of the first certificate (RFC 9773, 4.1); empty if it does not name its issuer's key."""
+    certificate = x509.load_pem_x509_certificates(pem)[0]
+    try:
+        key_id = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
+    except x509.ExtensionNotFound:
+        return ""
+    serial = certificate.serial_number.to_bytes(certificate.serial_number.bit_length() // 8 + 1, signed=True)
+    return ".".join(base64.urlsafe_b64encode(each).decode().rstrip("=") for each in (key_id, serial)) if key_id else ""
 
 
 def new_ca(cluster_id: str, now_ns: int) -> tuple[bytes, bytes]:

@@ -71,13 +71,13 @@ def get(lab: Lab, node: str, host: str, roots: str = "", *, port: int = 0, path:
 
 
 def wait_served(
-    lab: Lab, node: str, host: str, roots: str = "", *, port: int = 0, unlike: bytes | None = None
+    lab: Lab, node: str, host: str, roots: str = "", *, port: int = 0, status: int = 200, unlike: bytes | None = None
 ) -> Response:
     """`unlike`: wait for another certificate than this one."""
 
     def served() -> Response | None:
         response = get(lab, node, host, roots, port=port)
-        return response if response and response.status == 200 and response.certificate != unlike else None
+        return response if response and response.status == status and response.certificate != unlike else None
 
     return until(served, timeout_s=90, what=f"{node} to serve {host}", interval_s=0.1)
 

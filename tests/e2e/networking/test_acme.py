@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography import x509
 
 from lab import swarm
 from lab.lab import Lab, running
@@ -17,7 +19,7 @@ from tests.e2e.network_load import app
 from tests.support.https import OUTSIDE, Pebble, get, labels, no_failed_request, shoald, wait_served
 from tests.support.swarm_cli import cli
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 NODES = ("m1", "m2", "m3")
 LIFETIME_S = 45
 ORDERED, ISSUED = "Added order", "Issued certificate serial"
@@ -42,6 +44,32 @@ def wait_error(lab: Lab, service: str, text: str) -> dict[str, Any]:
     return until(failed, timeout_s=60, what=f"the error {text!r}", interval_s=0.5)
 
 
+def test_one_certificate_for_a_service_is_issued_and_renewed_before_it_expires(tmp_path: Path) -> None:
+    hosts = ("shop.test", "www.shop.test")
+    with running(f"{RUN}-acme", managers=1) as lab:
+        swarm.form(lab)
+        pebble = Pebble(lab, tmp_path, lifetime_s=24)
+        for host in hosts:
+            pebble.resolve(host, "m1")
+        roots = pebble.start()
+        try:
+            script = "touch /etc/index.html; exec httpd -f -h /etc"
+            cli(lab).ok("service", "create", *labels(",".join(hosts)), "busybox", "sh", "-c", script)
+            wait_served(lab, "m1", "shop.test", status=308)
+            shoald(lab, "http", "set", *pebble.settings, "--accept-terms")
+            first = wait_served(lab, "m1", hosts[0], roots).certificate
+            second = wait_served(lab, "m1", hosts[1], roots, unlike=first).certificate
+        finally:
+            pebble.stop()
+    old, new = map(x509.load_der_x509_certificate, (first, second))
+    assert timedelta(seconds=15) <= new.not_valid_before_utc - old.not_valid_before_utc < timedelta(seconds=24)
+    assert new.public_key() != old.public_key()
+    for each in (old, new):
+        names = each.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        assert sorted(names.get_values_for_type(x509.DNSName)) == list(hosts)
+
+
+@pytest.mark.thorough
 def test_issue_renewal_and_a_ca_that_is_down(lab: Lab, tmp_path: Path) -> None:
     pebble = Pebble(lab, tmp_path, lifetime_s=LIFETIME_S)
     pebble.resolve("shop.test", "m3")
@@ -65,6 +93,7 @@ def test_issue_renewal_and_a_ca_that_is_down(lab: Lab, tmp_path: Path) -> None:
         pebble.stop()
 
 
+@pytest.mark.thorough
 def test_a_new_leader_continues_the_order_and_a_refusal_is_reported(lab: Lab, tmp_path: Path) -> None:
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
     other = next(node for node in NODES if node != leader)
@@ -87,10 +116,12 @@ def test_a_new_leader_continues_the_order_and_a_refusal_is_reported(lab: Lab, tm
         cli(lab).ok("service", "rm", "shop")
         app(lab, "shop", *labels("shop.test"), replicas=1)
         wait_served(lab, other, "shop.test", roots)
-        app(lab, "other", *labels("elsewhere.test"), replicas=0)
+        pebble.resolve("here.test", other)
+        app(lab, "other", *labels("elsewhere.test,here.test"), replicas=0)
+        wait_served(lab, other, "here.test", roots, status=503)
         failed = wait_error(lab, "other", "connection")
         assert "http://elsewhere.test:80/.well-known/acme-challenge/" in failed["Error"]
-        assert (failed["State"], pebble.count(ORDERED), pebble.count(ISSUED)) == ("missing", 2, 1)
+        assert (failed["State"], pebble.count(ORDERED), pebble.count(ISSUED)) == ("missing", 3, 2)
         assert "other has no certificate for elsewhere.test" in lab.run("m1", "shoald", "doctor").stdout
     finally:
         pebble.stop()

@@ -29,6 +29,7 @@ from manager.httpproxy.settings import HttpSettings
 from manager.store.store import Store
 from manager.store.transitions import Component
 from manager.store.view import View
+from tests.support.acme import AcmeServer, running
 from tests.support.certificates import self_signed
 from tests.support.manager_networks import fill
 
@@ -139,9 +140,11 @@ async def test_nothing_is_stored_while_a_manager_is_older() -> None:
 
 async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     requests: list[web.BaseRequest] = []
+    transports: list[asyncio.Transport] = []
 
     async def rate_limited(request: web.BaseRequest) -> web.Response:
         requests.append(request)
+        transports.append(request.transport)
         problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many requests"}
         return web.json_response(problem, status=429, headers={"Retry-After": "7200"})
 
@@ -172,8 +175,89 @@ async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.Monk
             with pytest.raises(Conflict, match="the CA has asked to wait"):
                 await settings.renew(ops.RenewHttpCertificate(host=HOST))
     finally:
+        for transport in transports:  # without waiting for the end of TLS
+            transport.abort()
         await runner.cleanup()
     assert ["Authorization" in each.headers for each in requests] == [False]
+
+
+@pytest.fixture
+async def ca(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AcmeServer]:
+    monkeypatch.setenv("no_proxy", "*")
+    monkeypatch.setattr(acmeclient, "POLL_S", 0.01)
+    async with running(tmp_path) as server:
+        yield server
+
+
+@contextlib.asynccontextmanager
+async def ordering(ca: AcmeServer, *hosts: str) -> AsyncIterator[Store]:
+    async with leader("acme", hosts=",".join(hosts)) as store:
+        await HttpSettings(store).update(ops.UpdateHttpSettings(change=ca.settings))
+        yield store
+        for host in hosts:  # no request is left in a thread
+            await stored(store, lambda each: each.renewal_check_at, host)
+
+
+async def wait(store: Store, duration_ns: int) -> None:
+    store.clock.shift_ns += duration_ns
+    await fill(store, store.view().get(Service, "web"))  # wakes the loop
+
+
+async def test_the_names_of_a_service_share_one_certificate_also_when_it_is_renewed(ca: AcmeServer) -> None:
+    hosts = [f"n{number}.shop.test" for number in range(50)]
+    async with ordering(ca, *hosts) as store:
+        (first,) = {(await stored(store, lambda each: each and each.pem, host)).pem for host in hosts}
+        await HttpSettings(store).renew(ops.RenewHttpCertificate(host=hosts[7]))
+        assert len({(await stored(store, lambda each: each.pem != first, host)).pem for host in hosts}) == 1
+    assert [sorted(ca.names(order)) for order in range(len(ca.orders))] == [sorted(hosts)] * 2
+
+
+async def test_a_name_that_the_ca_refuses_does_not_hold_up_the_others(ca: AcmeServer) -> None:
+    ca.statuses["typo.test"], ca.forbidden = "invalid", "bank.test"
+    async with ordering(ca, "typo.test", HOST, "bank.test", "www.shop.test") as store:
+        await stored(store, lambda each: each and each.pem)
+        assert [why for _, why in problems(store, 0)] == ["dns: no A record", "rejectedIdentifier: forbidden by policy"]
+        assert [sorted(ca.names(order)) for order in ca.certificates] == [[HOST, "www.shop.test"]]
+        ca.statuses, ca.forbidden = {}, ""
+        await wait(store, 60 * NS)
+        await stored(store, lambda each: each.pem, "typo.test")
+        assert (problems(store, 0), len(ca.certificates)) == ([], 2)
+
+
+async def test_an_expired_authorization_ends_its_order(ca: AcmeServer) -> None:
+    ca.statuses[HOST] = "expired"
+    async with ordering(ca, HOST) as store:
+        order = (await stored(store, lambda each: each and each.order.failures)).order
+        assert (order.url, order.error) == ("", "authorization expired")
+        ca.statuses.clear()
+        await HttpSettings(store).renew(ops.RenewHttpCertificate(host=HOST))
+        await stored(store, lambda each: each.pem)
+    assert list(ca.certificates) == [1]
+
+
+@pytest.mark.parametrize("already_replaced", [False, True])
+async def test_renewals_follow_the_window_of_the_ca(ca: AcmeServer, already_replaced: bool) -> None:
+    now = time.time_ns()
+    ca.window, ca.already_replaced = (now + 30 * DAY_NS, now + 32 * DAY_NS), already_replaced
+    async with ordering(ca, HOST, "www.shop.test") as store:
+        first = await stored(store, lambda each: each and each.pem and renewal.renews_at(each) < now + 33 * DAY_NS)
+        assert renewal.renews_at(first) >= now + 29 * DAY_NS
+        assert ca.asked == ["-_9rZXk.AIA"]
+        ca.window = (now - 2 * DAY_NS, now - DAY_NS)  # as after a revocation
+        await wait(store, 7200 * NS)
+        second = await stored(store, lambda each: each.pem != first.pem and each.renewal_check_at)
+        assert ca.orders[1].get("replaces") == (None if already_replaced else ca.asked[0])
+        assert renewal.renews_at(second) > store.clock.now_ns() + 3000 * NS, "the CA must not cause a loop of orders"
+
+
+async def test_a_certificate_is_renewed_in_time_whatever_the_ca_suggests(ca: AcmeServer) -> None:
+    async with ordering(ca, HOST) as store:
+        first = await stored(store, lambda each: each and each.renewal_check_at)
+        assert renewal.renews_at(first) == first.not_before + 60 * DAY_NS
+        ca.window = (first.not_after + DAY_NS, first.not_after + 2 * DAY_NS)
+        await wait(store, DAY_NS)
+        later = await stored(store, lambda each: each.renewal_check_at > first.renewal_check_at)
+        assert renewal.renews_at(later) == first.not_before + 81 * DAY_NS
 
 
 def test_retry_after_has_seconds_or_a_date() -> None:
