@@ -44,6 +44,15 @@ class TaskOwner:
 
     def spawn(self, work: Coroutine[Any, Any, T], *, name: str) -> asyncio.Task[T]:
         """Start work that ends by itself. A failure is logged and reported, and the work is not repeated."""
+        task = self._start(work, name)
+        taskhealth.short.add(task)
+        return task
+
+    def supervise(self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
+        """Start long-lived work; see `supervised`."""
+        return self._start(supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name)
+
+    def _start(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         if self._closed:
             work.close()
             raise RuntimeError(f"{self.name} is closed")
@@ -52,12 +61,9 @@ class TaskOwner:
         task.add_done_callback(self._done)
         return task
 
-    def supervise(self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
-        """Start long-lived work; see `supervised`."""
-        return self.spawn(supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name=name)
-
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
+        taskhealth.short.discard(task)
         if task.cancelled():
             return
         error = task.exception()
@@ -103,7 +109,8 @@ async def supervised(
             attempt = await _attempt(work, health)
             try:
                 return attempt.result()
-            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - `failed` logs it
+            except (Exception, asyncio.CancelledError) as raised:  # noqa: BLE001 - `failed` logs it
+                error, health.interruption = health.interruption or raised, None
                 failures = health.failed(error, expected=_consists_of(error, expected))
                 reason = f"background task {name} failed: {taskhealth.describe(error)}"
             if on_failure is OnFailure.EXIT:

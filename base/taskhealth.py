@@ -23,7 +23,7 @@ STEADY_S: Final = 60.0
 """A failure is reported for this long. One that recurs sooner continues a series."""
 STALL_S = 60.0
 """Work that takes longer is reported as stalled."""
-RETRY_OBJECT_S: Final = 5
+RETRY_OBJECT_S = 5
 """When a loop should try an object again that `isolated` has skipped."""
 EXPECTED_MAX: Final = 4
 """So many expected failures in a row are not reported."""
@@ -50,10 +50,19 @@ class Problem:
     state: State
     error: str
     seconds: float
-    """Since the first failure of the series, or since the work began."""
+    """From the first failure of the series to the last, or since the last progress."""
     failures: int = 0
     object_id: str = ""
     """If set, the task skips this object and works on all others."""
+
+    @property
+    def message(self) -> str:
+        if self.state is State.STALLED:
+            return f"background task {self.task} has made no progress for {self.seconds:.0f} s"
+        if self.object_id:
+            return f"background task {self.task} cannot process {self.object_id}: {self.error}"
+        times = "once" if self.failures == 1 else f"{self.failures} times"
+        return f"background task {self.task} has failed {times}: {self.error}"
 
 
 @dataclass
@@ -65,6 +74,8 @@ class _Series:
     last_s: float
     count: int = 1
     expected: bool = False
+    resolved: bool = False
+    """No longer reported, but remembered so that a recurring error is not logged again."""
 
 
 class Health:
@@ -76,7 +87,9 @@ class Health:
         self.attempt: asyncio.Task[Any] | None = None
         """Runs the work; None during the back-off."""
         self.starts = 0
-        self.busy_since: dict[object, float] = {}
+        self.interruption: Exception | None = None
+        """Why the attempt is being cancelled, if that is to count as a failure."""
+        self.busy_since: dict[Activity, float] = {}
         self._failures: dict[str, _Series] = {}
         """By object ID; the empty ID stands for the task itself."""
 
@@ -90,7 +103,7 @@ class Health:
             series = self._failures[object_id] = _Series(text, now, now, expected=expected)
         else:
             series.error, series.last_s, series.count = text, now, series.count + 1
-            series.expected &= expected
+            series.expected, series.resolved = series.expected and expected, False
         subject = f"task={self.name}" + (f" object={object_id}" if object_id else "")
         if expected and series.count <= EXPECTED_MAX:
             log.debug("background task interrupted %s error=%s", subject, text)
@@ -103,15 +116,19 @@ class Health:
         return series.count
 
     def succeeded(self, object_id: str) -> None:
-        self._failures.pop(object_id, None)
+        if object_id in self._failures:
+            self._failures[object_id].resolved = True
+
+    def skips_objects(self) -> bool:
+        return bool(self._failures) and any(each.object_id for each in self.problems())
 
     def problems(self) -> list[Problem]:
         now = time.monotonic()
         self._expire(now)
         found = [
-            Problem(self.name, State.FAILING, series.error, now - series.first_s, series.count, object_id)
+            Problem(self.name, State.FAILING, series.error, series.last_s - series.first_s, series.count, object_id)
             for object_id, series in self._failures.items()
-            if not series.expected or series.count > EXPECTED_MAX
+            if not series.resolved and (not series.expected or series.count > EXPECTED_MAX)
         ]
         busy_s = now - min(self.busy_since.values(), default=now)
         return [*found, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else found
@@ -122,6 +139,8 @@ class Health:
 
 supervised: Final[dict[Health, None]] = {}
 """The long-lived tasks, in the order of their start."""
+short: Final[set[asyncio.Task[Any]]] = set()
+"""The running tasks that end by themselves."""
 failure_counts: Final[Counter[str]] = Counter()
 """Failures since the process started, by `kind_of` the task."""
 current: Final[ContextVar[Health | None]] = ContextVar("supervised_task", default=None)
@@ -153,18 +172,57 @@ def problems() -> list[Problem]:
     return [problem for health in (*supervised, *_unsupervised.values()) for problem in health.problems()]
 
 
+def interrupt(name: str, error: Exception) -> bool:
+    """Make the supervised tasks of this name fail with `error`. Returns whether any was running."""
+    found = False
+    for health in supervised:
+        if health.name == name and health.attempt is not None and health.attempt.cancel():
+            health.interruption, found = error, True
+    return found
+
+
+class Activity:
+    """The rounds of a loop in a supervised task. A round without progress for `STALL_S` is reported."""
+
+    def __init__(self, health: Health) -> None:
+        self.health = health
+        self.task: asyncio.Task[Any] | None = None
+
+    def begin(self) -> None:
+        self.task = asyncio.current_task()
+        self.health.busy_since[self] = time.monotonic()
+
+    def end(self) -> None:
+        self.health.busy_since.pop(self, None)
+
+
+def own_activity() -> Activity | None:
+    """For a loop in a supervised task itself; None in the tasks that it has started, such as request handlers."""
+    health = current.get()
+    return Activity(health) if health is not None and health.attempt is asyncio.current_task() else None
+
+
+def progress() -> None:
+    """The current task's round is long, but has completed a step."""
+    health = current.get()
+    for activity in health.busy_since if health is not None else ():
+        if activity.task is asyncio.current_task():
+            activity.begin()
+
+
 @contextmanager
 def busy() -> Iterator[None]:
-    """Around one round of a supervised loop. A round that takes longer than `STALL_S` is reported."""
-    health, key = current.get(), object()
+    """Around one round of a supervised loop."""
+    health = current.get()
     if health is None:
         yield
         return
-    health.busy_since[key] = time.monotonic()
+    activity = Activity(health)
+    activity.begin()
     try:
         yield
     finally:
-        del health.busy_since[key]
+        activity.end()
 
 
 @dataclass
@@ -175,7 +233,8 @@ class Outcome:
 @contextmanager
 def isolated(object_id: str) -> Iterator[Outcome]:
     """Around a loop's work on one object. An exception ends the block and becomes that object's problem. If the
-    outcome has `failed`, the loop must try again after `RETRY_OBJECT_S`: a problem that does not recur is dropped."""
+    outcome has `failed`, the loop must try again after `RETRY_OBJECT_S`: a problem that does not recur is dropped. A
+    store watch asks for a rescan by then."""
     health, outcome = current.get(), Outcome()
     try:
         yield outcome

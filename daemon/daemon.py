@@ -12,6 +12,7 @@ from pathlib import Path
 
 from api.server.app import App
 from api.server.routers import (
+    background,
     build,
     buildkit,
     container,
@@ -47,6 +48,7 @@ from base.clock import SystemClock
 from base.supervise import OnFailure
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
+from daemon.background import Background
 from daemon.config.settings import Config, reloaded
 from daemon.debug import Debug
 from daemon.engine import Engine
@@ -126,6 +128,7 @@ class Daemon:
             *disk.routes(self._engine.usage),
             *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
+            *background.routes(Background(config.exec_root)),
             *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),

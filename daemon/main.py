@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import faulthandler
 import fcntl
 import io
 import logging
@@ -17,6 +18,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TextIO
 
@@ -171,6 +173,11 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         log.warning("wrote a stack dump path=%s", stackdump.write(config.exec_root))
 
     loop.add_signal_handler(signal.SIGUSR1, dump_stacks)
+    threads_file = stackdump.open_threads_file(config.exec_root)
+    faulthandler.register(signal.SIGUSR1, threads_file, chain=True)
+    watchdog = TaskOwner("systemd")
+    if manager.watchdog_s:
+        watchdog.supervise(partial(manager.feed_watchdog, threads_file), name="watchdog", on_failure=OnFailure.RESTART)
     try:
         loop.add_signal_handler(signal.SIGHUP, _nothing)  # an early SIGHUP does not end the daemon
         await daemon.start_up()
@@ -182,7 +189,10 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         await daemon.run(stop)
         manager.notify("STOPPING=1")
     finally:
-        await _end(daemon, manager)
+        try:
+            await _end(daemon, manager)
+        finally:
+            await watchdog.close()
     if fatal:
         raise Internal(fatal[0])
 

@@ -1,9 +1,10 @@
 """A stack dump of a daemon that seems to hang: every asyncio task with its chain of awaits, and every thread. On
-SIGUSR1."""
+SIGUSR1. That needs the event loop, so the threads alone are also written from the signal handler."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import threading
 import traceback
@@ -13,6 +14,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from types import FrameType
 from typing import Any
+
+THREADS_FILE = "thread-stacks.txt"
+
+
+def open_threads_file(directory: Path) -> int:
+    """A descriptor for `faulthandler`, for the life of the process. Dumps from before a restart are kept."""
+    try:
+        return os.open(directory / THREADS_FILE, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    except OSError:  # a full disk must not keep the daemon from starting
+        return sys.stderr.fileno()
 
 
 def write(directory: Path) -> Path:

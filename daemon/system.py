@@ -34,7 +34,7 @@ from api.types.system import (
 )
 from api.wire import versions
 from api.wire.architectures import architecture_of
-from base import cpus, smallfiles
+from base import cpus, smallfiles, taskhealth
 from base.clock import Clock, rfc3339nano
 from daemon import VERSION
 from daemon.config.settings import Config
@@ -174,7 +174,11 @@ class System:
             cgroup_driver=self._config.cgroup_driver if scopes.systemd_runs() else "cgroupfs",
             cgroup_version=str(self._host.cgroup_version),
             os_version=_release().get("VERSION_ID", ""),
-            warnings=[*_warnings(self._config, self._host), *(swarm.warnings or ())],
+            warnings=[
+                *_warnings(self._config, self._host),
+                *(swarm.warnings or ()),
+                *(f"WARNING: {each.message}" for each in taskhealth.problems()),
+            ],
             default_address_pools=[
                 AddressPool(base=pool.base, size=pool.size) for pool in self._config.default_address_pools
             ]

@@ -8,6 +8,7 @@ failed notification is no reason to end: the failure is logged, and the daemon s
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import logging
 import os
 import socket
@@ -26,11 +27,13 @@ class ServiceManager:
 
     def __init__(self) -> None:
         self._address = os.environ.pop("NOTIFY_SOCKET", "")
+        self.watchdog_s = _watchdog_s()
+        """The manager kills the daemon after this time without `WATCHDOG=1`; 0 without a watchdog."""
         self.sockets = _passed()
         """Sockets held by the manager, also while no daemon runs."""
 
     def notify(self, message: str) -> None:
-        """Send `READY=1` or `STOPPING=1`."""
+        """Send a message such as `READY=1`."""
         if not self._address.startswith(("/", "@")):
             return
         # An @ stands for the abstract namespace.
@@ -41,6 +44,17 @@ class ServiceManager:
                 link.sendto(message.encode(), address)
         except OSError as error:
             log.warning("failed to notify systemd of %s: %s", message, error)
+
+    async def feed_watchdog(self, dump_to: int) -> None:
+        """Tell the manager that the event loop runs, until cancelled. If the loop is blocked, the stacks of all threads
+        are written to `dump_to` before the manager's limit."""
+        try:
+            while True:
+                self.notify("WATCHDOG=1")
+                faulthandler.dump_traceback_later(self.watchdog_s * 2 / 3, file=dump_to)
+                await asyncio.sleep(self.watchdog_s / 10)
+        finally:
+            faulthandler.cancel_dump_traceback_later()
 
     async def ask_for_time(self) -> None:
         """Keep the manager from ending us by force, until this call is cancelled."""
@@ -68,6 +82,12 @@ async def host_ends() -> bool:
         )
         return False
     return response.strip() == b"stopping"
+
+
+def _watchdog_s() -> float:
+    """As in sd_watchdog_enabled(3)."""
+    mine, limit = os.environ.pop("WATCHDOG_PID", ""), os.environ.pop("WATCHDOG_USEC", "")
+    return int(limit) / 1e6 if limit.isdecimal() and mine in ("", str(os.getpid())) else 0.0
 
 
 def _passed() -> list[socket.socket]:

@@ -44,14 +44,18 @@ def _step(batch: Batch) -> str:
             if FOLLOW not in dependency.spec.labels or dependency.followed:
                 continue
             older = {each.id for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)}
+            skipped = False
             for service in batch.view.all(Service):
-                spec = moved(service, kind, older, dependency)
-                if spec is not service.spec:
-                    updated = revisions.updated(batch.view, service, spec, batch.now)
-                    batch.put(msgspec.structs.replace(updated, job=service.job))  # a job does not run again for it
-                    return f"service={service.id} {kind}={dependency.spec.name}"
-            batch.put(msgspec.structs.replace(dependency, followed=True))
-            return f"{kind}={dependency.spec.name} done"
+                with batch.isolated(service.id) as outcome:
+                    spec = moved(service, kind, older, dependency)
+                    if spec is not service.spec:
+                        updated = revisions.updated(batch.view, service, spec, batch.now)
+                        batch.put(msgspec.structs.replace(updated, job=service.job))  # a job does not run again for it
+                        return f"service={service.id} {kind}={dependency.spec.name}"
+                skipped |= outcome.failed
+            if not skipped:
+                batch.put(msgspec.structs.replace(dependency, followed=True))
+                return f"{kind}={dependency.spec.name} done"
     return ""
 
 

@@ -1,7 +1,7 @@
 """The loops of the leading manager.
 
 Each loop is supervised, and restarts alone. Losing leadership cancels all loops, and waits for their end before
-anything of the next term begins.
+anything of the next term begins. If a loop is stalled or keeps failing, another manager gets to try.
 """
 
 from __future__ import annotations
@@ -11,11 +11,24 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from api.errors import OutOfSequence, Unavailable
+from msgspec.structs import replace
+
+from api.errors import OutOfSequence, ShoalError, Unavailable
+from api.types.usage import BackgroundProblem, NodeUsage
+from base import taskhealth
 from base.supervise import OnFailure, TaskOwner, Work, cancel_and_wait, supervised
+from base.taskhealth import Problem, State
 from raft.node import LeadershipChange, RaftNode
 
 log = logging.getLogger(__name__)
+
+PREFIX = "leader/"
+"""Of the names of the leader's tasks."""
+CHECK_S = 5.0
+FAILURES_MAX = 8
+"""A loop that has failed so often in a row, for longer than `taskhealth.STALL_S`, makes no progress."""
+HANDOVER_PAUSE_S = 600.0
+"""Between two handovers by one manager. The cause may be in the store, and then stops every leader."""
 
 Loops = Mapping[str, Work[None]]
 
@@ -32,6 +45,7 @@ class Leadership:
         self._raft = raft
         self._prepare = prepare
         self._loops = loops
+        self._next_handover_s = 0.0
 
     async def run(self) -> None:
         """Follow the leadership until cancelled."""
@@ -49,12 +63,53 @@ class Leadership:
 
     async def _lead(self, change: LeadershipChange) -> None:
         log.info("this manager is the leader term=%d", change.term)
-        await _supervised("prepare", self._prepare)
         async with asyncio.TaskGroup() as group:
+            group.create_task(_supervised("progress", self._watch_progress))
+            await _supervised("prepare", self._prepare)
             for name, run in self._loops.items():
                 group.create_task(_supervised(name, run))
+
+    async def _watch_progress(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_S)
+            stuck = [each for each in taskhealth.problems() if _makes_no_progress(each)]
+            if stuck and not await self._hand_over(stuck[0]):
+                for each in stuck:
+                    if each.state is State.STALLED:
+                        taskhealth.interrupt(each.task, TimeoutError(f"no progress for {each.seconds:.0f} s"))
+
+    async def _hand_over(self, cause: Problem) -> bool:
+        now = asyncio.get_running_loop().time()
+        if now < self._next_handover_s:
+            return False
+        self._next_handover_s = now + HANDOVER_PAUSE_S
+        log.error("handing leadership over: %s", cause.message)
+        try:
+            await self._raft.transfer_leadership()
+        except ShoalError as error:
+            log.warning("failed to transfer leadership reason=%s", error)
+            return False
+        return True
+
+
+def with_leader_problems(usages: Mapping[str, NodeUsage], node_id: str) -> dict[str, NodeUsage]:
+    """The nodes' reports, and in the leader's own the present problems of its loops. A heartbeat cannot be relied on to
+    bring them: the dispatcher may be the loop that fails."""
+    loops = [each for each in taskhealth.problems() if each.task.startswith(PREFIX)]
+    if not loops:
+        return dict(usages)
+    own = usages.get(node_id, NodeUsage())
+    found = [BackgroundProblem(message=each.message, object_id=each.object_id) for each in loops]
+    others = [each for each in own.background if f" {PREFIX}" not in each.message]
+    return {**usages, node_id: replace(own, background=found + others)}
+
+
+def _makes_no_progress(problem: Problem) -> bool:
+    if not problem.task.startswith(PREFIX) or problem.object_id:
+        return False
+    return problem.seconds > taskhealth.STALL_S and (problem.state is State.STALLED or problem.failures >= FAILURES_MAX)
 
 
 async def _supervised(name: str, run: Work[None]) -> None:
     # Raft refuses proposals during a handover and under back-pressure, and fails them at the end of a term.
-    await supervised(run, name=f"leader/{name}", on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))
+    await supervised(run, name=PREFIX + name, on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))

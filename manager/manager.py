@@ -70,7 +70,7 @@ from manager.forward import LeaderLink
 from manager.httpproxy.loop import CertificateLoop
 from manager.httpproxy.settings import HttpSettings
 from manager.images.directory import ImageDirectory
-from manager.leadership import Leadership, Loops
+from manager.leadership import Leadership, Loops, with_leader_problems
 from manager.logs import ServiceLogs
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
@@ -180,7 +180,7 @@ class Manager:
     def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
         parts = self._running()
-        return parts.overview_watch.problems(parts.dispatcher.usages())
+        return parts.overview_watch.problems(self._usages(parts.dispatcher))
 
     def counts(self) -> tuple[int, int]:
         """(nodes, managers) as known here, for `docker info`; no barrier."""
@@ -346,7 +346,7 @@ class Manager:
         ours: ops.Handlers = {
             **volumes.handlers(),
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
-            ops.GetUsage: dispatcher.get_usage,
+            ops.GetUsage: partial(self._get_usage, dispatcher),
             **HttpSettings(self.store).handlers(),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
@@ -370,6 +370,12 @@ class Manager:
             tunnels,
             volumes,
         )
+
+    def _usages(self, dispatcher: Dispatcher) -> ops.Usages:
+        return with_leader_problems(dispatcher.usages(), self._identity.node_id)
+
+    async def _get_usage(self, dispatcher: Dispatcher, operation: ops.GetUsage) -> ops.Usages:
+        return self._usages(dispatcher)
 
     def _handlers(self, parts: _Parts) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         return {

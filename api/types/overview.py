@@ -82,8 +82,8 @@ class Problem(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omi
     """Something that is wrong with the swarm."""
 
     about: str
-    """`managers`, `membership`, `raft`, `nodes`, `overlay`, `disk`, `certificates`, `http`, `updates`, `volumes` or
-    `tasks`."""
+    """`managers`, `membership`, `raft`, `nodes`, `overlay`, `disk`, `certificates`, `http`, `updates`, `volumes`,
+    `tasks`, `labels` or `daemon`."""
     kind: str = ""
     """`node` or `service`; "" for the swarm itself. The next two name the object."""
     id: str = ""

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from api.types.base import Record
 
+BACKGROUND_PROBLEMS_MAX: Final = 20
 TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
@@ -27,6 +28,14 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """The ids of the services whose tasks accepted no connection for the latest requests."""
 
 
+class BackgroundProblem(Record, frozen=True, kw_only=True):
+    """A failing or stalled background task of a node's daemon."""
+
+    message: str
+    object_id: str = ""
+    """If set, a loop of the leader skips this object."""
+
+
 class NodeUsage(Record, frozen=True, kw_only=True):
     """The usage of the whole host, by any program. Reported with heartbeats, and kept in the leader's memory alone."""
 
@@ -41,6 +50,7 @@ class NodeUsage(Record, frozen=True, kw_only=True):
     """None: the node should run no HTTP proxy."""
     unreachable: list[str] = []
     """The underlay addresses of the nodes that have backends for this one, and do not respond to its probes."""
+    background: list[BackgroundProblem] = []
 
     @property
     def tight(self) -> bool:

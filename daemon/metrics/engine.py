@@ -22,6 +22,7 @@ from prometheus_client.registry import Collector
 
 from api.errors import ShoalError
 from api.types.system import SystemInfo
+from base import taskhealth
 from base.histogram import DurationHistogram
 from base.ipc.channel import Channel
 from base.ipc.socketpairs import PairServer
@@ -104,6 +105,7 @@ class Metrics:
             *engine_metrics(info),
             *event_metrics(self._events),
             *self._work(),
+            *_background_tasks(),
             *swarm_metrics(self._swarm, self._engine.networks.lag),
         ]
         if self._containers:
@@ -172,6 +174,20 @@ class _Now(Collector):
 
     def collect(self) -> Iterable[Metric]:
         return self.metrics
+
+
+def _background_tasks() -> Iterator[Metric]:
+    problems = GaugeMetricFamily(
+        "shoal_background_task_problems", "Background tasks that are failing or stalled", labels=["task", "state"]
+    )
+    for labels, count in Counter(
+        (taskhealth.kind_of(each.task), each.state.value) for each in taskhealth.problems()
+    ).items():
+        problems.add_metric(labels, count)
+    failures = CounterMetricFamily("shoal_background_task_failures", "Failures of background tasks", labels=["task"])
+    for kind, count in sorted(taskhealth.failure_counts.items()):
+        failures.add_metric([kind], count)
+    yield from (problems, failures)
 
 
 def engine_metrics(info: SystemInfo) -> Iterator[Metric]:

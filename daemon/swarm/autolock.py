@@ -6,9 +6,22 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
+from api.errors import Unavailable
 from ca.autolock import KeySealer
 from manager import logarchive
 from manager.manager import Manager
+
+RETRY_S = 0.5
+
+
+async def _until_current(manager: Manager) -> None:
+    """After a restart the store shows an earlier state for a while, and with it an unlock key that may be gone."""
+    while True:
+        try:
+            await manager.raft.read_barrier()
+            return
+        except Unavailable:
+            await asyncio.sleep(RETRY_S)
 
 
 class Autolock:
@@ -26,6 +39,7 @@ class Autolock:
     async def follow(self, manager: Manager, ready: asyncio.Event) -> None:
         """Lock and unlock with the swarm, from the manager's start until cancelled."""
         await ready.wait()
+        await _until_current(manager)
         async with manager.store.watch(("clusters",)) as watch:
             while True:
                 cluster = manager.store.view().cluster()

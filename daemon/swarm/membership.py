@@ -304,7 +304,8 @@ class Membership:
             return SwarmInfo(local_node_state=shown(self._phase), error=self._error)
         awaited = self._phase is Phase.ENTERED and not self._member.ready
         state = shown(self._phase, awaited=awaited, lost_log=self._member.lost_log)
-        return swarm_info(self._member, state, self._error or (self._member.problem if awaited else self._member.fault))
+        fault = self._member.problem if awaited else self._member.fault or self._member.session_fault
+        return swarm_info(self._member, state, self._error or fault)
 
     # --- steps --------------------------------------------------------------------------------------------------
 

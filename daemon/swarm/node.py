@@ -54,6 +54,7 @@ log = logging.getLogger(__name__)
 PROMOTION_RETRY_S = 3.0
 DISK_RETRY_S = 2.0
 CLONE_CHECK_S = 1.0
+NO_SESSION_S = 10.0
 FREE_BYTES = 16 << 20
 """Free space without which no manager starts: it would take part in elections, and end at its first write."""
 START_S = 60.0
@@ -197,6 +198,15 @@ class SwarmMember:
         if other:
             return CLONED.format(other)
         return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.problem)
+
+    @property
+    def session_fault(self) -> str:
+        """Empty unless the node has been without a session for longer than an election takes."""
+        seconds = self.agent.disconnected_s
+        if seconds < NO_SESSION_S:
+            return ""
+        cause = f". Last error: {self.agent.problem}" if self.agent.problem else ""
+        return f"this node has had no session with a manager for {seconds:.0f} s, and gets no task updates{cause}"
 
     async def _lacks_disk(self) -> bool:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then

@@ -103,7 +103,8 @@ class Allocator:
         for task in ready:
             if batch.full:
                 break
-            self._task(batch, task, services[task.service_id], ingress_id, addresses)
+            with batch.isolated(task.service_id):
+                self._task(batch, task, services[task.service_id], ingress_id, addresses)
         for service_id, why in self._lacking.items():
             for task in view.tasks_of_service(service_id):
                 if task.status.state is TaskState.NEW and task.desired_state <= TaskState.RUNNING and not batch.full:
@@ -130,7 +131,10 @@ class Allocator:
             if network.allocated:
                 continue
             others = [other for other in known.values() if other.id != network.id]
-            outcome = nets.allocate_network(network, others, batch.view.all(Node), self._last_vni, pools)
+            with batch.isolated(network.id) as attempt:
+                outcome = nets.allocate_network(network, others, batch.view.all(Node), self._last_vni, pools)
+            if attempt.failed:
+                continue
             if isinstance(outcome, ShoalError):
                 log.error("no pool for network=%s error=%s", network.spec.name, outcome.message)
                 self._starved = True
@@ -176,20 +180,21 @@ class Allocator:
             if (service := known.get(service_id)) is None:
                 self._unchecked.pop(service_id, None)
                 continue
-            if without_mesh and on_ingress(service.spec):
-                self._lacking[service.id] = "no ingress network for its published ports"
-                continue  # a failed update may bring published ports back: its tasks wait for an ingress network
-            wanted = nets.wanted_networks(service, ingress_id, self._of_nodes)
-            if not ports.is_allocated(service) or not nets.has_virtual_ips(service, wanted):
-                allocated = self._allocated(service, known, wanted, addresses)
-                if allocated is None:
-                    continue
-                known[service.id] = service = allocated
-                batch.put(service)
-            else:
-                self._unchecked.pop(service_id, None)
-            if addresses.ready(wanted):
-                done[service.id] = service
+            with batch.isolated(service_id):
+                if without_mesh and on_ingress(service.spec):
+                    self._lacking[service.id] = "no ingress network for its published ports"
+                    continue  # a failed update may bring published ports back: its tasks wait for an ingress network
+                wanted = nets.wanted_networks(service, ingress_id, self._of_nodes)
+                if not ports.is_allocated(service) or not nets.has_virtual_ips(service, wanted):
+                    allocated = self._allocated(service, known, wanted, addresses)
+                    if allocated is None:
+                        continue
+                    known[service.id] = service = allocated
+                    batch.put(service)
+                else:
+                    self._unchecked.pop(service_id, None)
+                if addresses.ready(wanted):
+                    done[service.id] = service
         return done
 
     def _allocated(

@@ -16,6 +16,7 @@ from typing import Final, Protocol
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.usage import TaskUsage
+from base.taskhealth import busy, isolated
 from manager.autoscaler import decide as autoscaling
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -57,18 +58,19 @@ class Scaler:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await self.step()
+            with busy():
+                await self.step()
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def step(self) -> None:
         """Look at all services with the label, and scale those whose use says so."""
         view, now, at = self._store.view(), self._store.clock.now_ns(), self._store.clock.monotonic()
-        policies = {
-            service.id: policy
-            for service in view.all(Service)
-            if autoscaling.SCALE in service.spec.labels
-            and (policy := autoscaling.of_labels(service.spec.labels)) is not None
-        }
+        policies = {}
+        for each in view.all(Service):
+            if autoscaling.SCALE in each.spec.labels:
+                with isolated(each.id):
+                    if (policy := autoscaling.of_labels(each.spec.labels)) is not None:
+                        policies[each.id] = policy
         self._meter.measure(policies.keys())
         self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in policies}
         usages = self._meter.task_usage() if policies else {}
@@ -80,15 +82,19 @@ class Scaler:
             seen = self._watched.get(service_id)
             if seen is None or seen.spec != service.spec:
                 seen = self._watched[service_id] = _Watched(service.spec)
-            seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
-            if (found := autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)) is not None:
+            found = None
+            with isolated(service_id):
+                seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
+                found = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
+            if found is not None:
                 await self._scale(service, *found)
 
     async def _scale(self, service: Service, count: int, why: str) -> None:
         def change(batch: Batch) -> None:
             now = batch.view.get(Service, service.id)
             if now is not None and now.spec == service.spec and autoscaling.may_scale(now):
-                batch.put(autoscaling.scaled(now, count, why, batch.now))
-                log.info("autoscaled service=%s to %d tasks: %s", service.spec.name, count, why)
+                with batch.isolated(service.id):
+                    batch.put(autoscaling.scaled(now, count, why, batch.now))
+                    log.info("autoscaled service=%s to %d tasks: %s", service.spec.name, count, why)
 
         await self._store.update(Component.ORCHESTRATOR, change)

@@ -31,6 +31,7 @@ from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
 from manager.labels import follow, revisions
+from manager.labels import names as label_names
 from manager.labels.canary import PROMOTE
 from manager.labels.validate import needed, warnings
 from manager.store.store import Store
@@ -225,7 +226,7 @@ class Control:
 
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
-        return [*warnings(spec), *follow.warnings(self._store.view(), spec)]
+        return [*warnings(spec), *label_names.warnings(spec), *follow.warnings(self._store.view(), spec)]
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""

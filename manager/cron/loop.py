@@ -44,20 +44,24 @@ def step(batch: Batch) -> int | None:
         service for service in batch.view.all(Service) if service.spec.labels and cron.is_labelled(service.spec.labels)
     ]
     program = cron.cronjob_service(batch.view.all(Service)) if services else None
-    for stored in services:
-        table = cron.of_labels(stored.spec.labels)
-        if table is None:
-            continue
+    for service in services:
         if batch.full:
             return batch.now
-        service = stored if stored.schedule else runs.migrated(stored, batch.view.tasks_of_service(stored.id))
-        delegated = program is not None and cron.SCHEDULE not in service.spec.labels
-        service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
-        if service.spec != stored.spec:
-            log.info("starting a scheduled run service=%s", service.spec.name)
-            batch.put(service)
-        elif service != stored:
-            batch.put_state(service)
-        following = table.wake_at(batch.now)
-        wake_at = following if wake_at is None else min(wake_at, following)
+        with batch.isolated(service.id):
+            if (table := cron.of_labels(service.spec.labels)) is not None:
+                _advance(
+                    batch, service, table, delegated=program is not None and cron.SCHEDULE not in service.spec.labels
+                )
+                following = table.wake_at(batch.now)
+                wake_at = following if wake_at is None else min(wake_at, following)
     return wake_at
+
+
+def _advance(batch: Batch, stored: Service, table: cron.CronSchedule, *, delegated: bool) -> None:
+    service = stored if stored.schedule else runs.migrated(stored, batch.view.tasks_of_service(stored.id))
+    service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
+    if service.spec != stored.spec:
+        log.info("starting a scheduled run service=%s", service.spec.name)
+        batch.put(service)
+    elif service != stored:
+        batch.put_state(service)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zoneinfo
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, tzinfo
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -16,8 +17,10 @@ from api.types.swarm import ServiceSpec
 from base.clock import NS, parse_duration
 
 SCHEDULE: Final = "shoal.schedule"
-"""Times as in a crontab: `0 3 * * *`, or `@daily`."""
+"""Times as in a crontab: `0 3 * * *`, `@daily` or `@every 1h`."""
 ZONE: Final = "shoal.schedule.zone"
+TIMEZONE: Final = "shoal.schedule.timezone"
+"""The same as `ZONE`."""
 OVERLAP: Final = "shoal.schedule.overlap"
 """What happens when the last run is not over: `skip` (default), `queue` or `replace`."""
 MISSED: Final = "shoal.schedule.missed"
@@ -85,16 +88,26 @@ def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
     """None for a service without a cron schedule. Raises InvalidArgument naming the label."""
     if SCHEDULE in labels:
         words = {name: _choice(name, labels.get(name, "")) for name in _CHOICES}
-        times, zone = _times(SCHEDULE, labels[SCHEDULE]), _zone(ZONE, labels.get(ZONE, ""))
-        return CronSchedule(times, zone, words[OVERLAP], words[MISSED])
+        table = parse(SCHEDULE, labels[SCHEDULE], *zone_of(labels, ZONE, TIMEZONE))
+        return msgspec.structs.replace(table, overlap=words[OVERLAP], missed=words[MISSED])
     return _of_cronjob(labels) if is_labelled(labels) else None
 
 
 def parse(name: str, text: str, zone_name: str, zone: str) -> CronSchedule:
     """A cron expression or `@every 1h` in another label. Raises InvalidArgument naming the label."""
-    if text.strip().startswith(_EVERY):
+    if is_interval(text):
         return CronSchedule(text, interval=_interval(name, text.strip()))
-    return CronSchedule(_times(name, text), _zone(zone_name, zone))
+    where = _zone(zone_name, zone)
+    return CronSchedule(_times(name, text, where), where)
+
+
+def is_interval(text: str) -> bool:
+    return text.strip().startswith(_EVERY)
+
+
+def zone_of(labels: Mapping[str, str], name: str, alias: str) -> tuple[str, str]:
+    """The name and value of a time zone label with two spellings. `name` wins."""
+    return (name, labels[name]) if name in labels else (alias, labels.get(alias, ""))
 
 
 def is_labelled(labels: Mapping[str, str]) -> bool:
@@ -112,7 +125,7 @@ def _of_cronjob(labels: Mapping[str, str]) -> CronSchedule:
     replicas = labels.get(f"{CRONJOB}replicas", "1")
     interval = _interval(name, text) if text.startswith(_EVERY) else 0
     return CronSchedule(
-        text if interval else _times(name, text.replace("?", "*")),
+        text if interval else _times(name, text.replace("?", "*"), _zone(name, zone)),
         _zone(name, zone),
         overlap="skip" if skips else "replace",
         replicas=int(replicas) if replicas.isascii() and replicas.isdigit() and len(replicas) < 7 else 1,
@@ -138,7 +151,8 @@ def _choice(name: str, text: str) -> str:
     return text or _CHOICES[name][0]
 
 
-def _times(name: str, text: str) -> str:
+@lru_cache(maxsize=4096)
+def _times(name: str, text: str, zone: tzinfo) -> str:
     times = _NAMED.get(text.strip().lower(), text)
     try:
         next(CronSim(times, datetime(2000, 1, 1, tzinfo=UTC)))
@@ -148,6 +162,9 @@ def _times(name: str, text: str) -> str:
             f"label {name}: {text!r} is not a valid cron schedule. {why}Expected minute, hour, day, month and "
             "weekday: '0 3 * * *'"
         ) from None
+    # The rules of most zones have not changed since then. A time may exist in UTC and always be skipped in the zone.
+    if next(CronSim(times, datetime(2025, 1, 1, tzinfo=zone)), None) is None:
+        raise InvalidArgument(f"label {name}: {text!r} never occurs in {zone}, which skips that hour for summer time")
     return times
 
 

@@ -51,7 +51,7 @@ from manager.dispatcher.sessions import Session, Sessions
 from manager.dispatcher.statuses import StatusWriter
 from manager.dispatcher.tunnelrequests import TunnelRequests
 from manager.dispatcher.wakeups import Wakeups
-from manager.operations import GetUsage, Usages
+from manager.operations import Usages
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -187,10 +187,6 @@ class Dispatcher:
         if not self._measured:
             return []
         return sorted(self._measured & {task.service_id for task in self._store.view().tasks_on_node(node_id)})
-
-    async def get_usage(self, operation: GetUsage) -> Usages:
-        """For managers other than the leader."""
-        return self.usages()
 
     # --- the calls ----------------------------------------------------------------------------------------------
 

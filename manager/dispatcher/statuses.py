@@ -12,6 +12,7 @@ from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import NS
 from base.histogram import DurationHistogram
+from base.taskhealth import busy
 from manager.store.store import Batch, Store
 from manager.store.transitions import TRANSITIONS, Component
 
@@ -67,7 +68,8 @@ class StatusWriter:
             while True:
                 await self._woken.wait()
                 await asyncio.sleep(BATCH_S)
-                await self.flush()
+                with busy():
+                    await self.flush()
         finally:
             self._fail(errors.Unavailable("this manager is no longer the leader"))
 
@@ -94,7 +96,8 @@ class StatusWriter:
             new = merged(task, status)
             if new is None:
                 continue
-            batch.put(new)
+            with batch.isolated(task.service_id or task.id):
+                batch.put(new)
             if new.status.state is not task.status.state:
                 _log_change(task, new)
                 if new.status.state is TaskState.RUNNING:

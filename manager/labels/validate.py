@@ -65,6 +65,12 @@ def needed(labels: Mapping[str, str]) -> Need:
         found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
     if volumelabels.moves(labels):
         found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
+    if cron.is_interval(labels.get(cron.SCHEDULE, "")):
+        found.append(Need(4, f"label {cron.SCHEDULE} with @every"))
+    if cron.SCHEDULE in labels and cron.TIMEZONE in labels and cron.ZONE not in labels:
+        found.append(Need(4, f"label {cron.TIMEZONE}"))
+    if volumelabels.ZONE in labels:
+        found.append(Need(4, f"label {volumelabels.ZONE}"))
     return max(found, default=Need())
 
 

@@ -25,7 +25,10 @@ SECRET: Final = "shoal.backup.secret"
 KEEP: Final = "shoal.backup.keep"
 COMMAND: Final = "shoal.backup.command"
 TIMEZONE: Final = "shoal.backup.timezone"
+ZONE: Final = "shoal.backup.zone"
+"""The same as `TIMEZONE`."""
 _NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, SECRET, KEEP, COMMAND, TIMEZONE)
+NAMES: Final = (*_NAMES, ZONE)
 PREFIX: Final = f"{VOLUMES}."
 
 _HOUR_NS: Final = 3600 * NS
@@ -66,7 +69,7 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
             raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
     _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
     return BackupPolicy(
-        cron.parse(BACKUP, labels[BACKUP], TIMEZONE, labels.get(TIMEZONE, "")),
+        cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
         labels[REPOSITORY],
         labels[SECRET],
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
@@ -98,7 +101,7 @@ def check(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a wrong value, and for a service whose volumes cannot be moved or backed up."""
     labels = spec.labels
     for name in labels:
-        if name.startswith((PREFIX, f"{BACKUP}.")) and name not in _NAMES:
+        if name.startswith((PREFIX, f"{BACKUP}.")) and name not in NAMES:
             raise InvalidArgument(f"unknown label {name} (known: {', '.join(_NAMES)})")
         if name.startswith(f"{BACKUP}.") and BACKUP not in labels:
             raise InvalidArgument(f"label {name} needs the label {BACKUP} (example: {BACKUP}='0 3 * * *')")

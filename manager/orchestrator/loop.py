@@ -5,8 +5,6 @@ A service is looked at after a change of itself, its tasks or its nodes, and at 
 
 from __future__ import annotations
 
-import logging
-
 from api.types.objects import Node, Service, Task
 from base.clock import NS
 from base.ids import swarm_id
@@ -17,8 +15,6 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.throttle import Throttle
-
-log = logging.getLogger(__name__)
 
 PLAN_AGAIN_S = 5
 """A service without a possible plan is looked at again after this time, or after a change."""
@@ -61,7 +57,11 @@ class Orchestrator:
             nodes = {node.id: node for node in batch.view.all(Node)}
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()
-                self._put(service_id, self._plan(service_id, batch, nodes), batch)
+                with batch.isolated(service_id) as outcome:
+                    self._put(service_id, self._plan(service_id, batch, nodes), batch)
+                if outcome.failed:
+                    self._dirty.discard(service_id)
+                    self._wake_at[service_id] = batch.now + PLAN_AGAIN_S * NS
 
     def _put(self, service_id: str, plan: ServicePlan, batch: Batch) -> None:
         if plan.wake_at is not None:
@@ -86,11 +86,7 @@ class Orchestrator:
         self._following.discard(service_id)
         if service is None:
             return ServicePlan(plan_removal(tasks))
-        try:
-            return plan_service(Context(service, nodes, batch.now, swarm_id), tasks)
-        except Exception:  # a mistake of ours must not cost the other services their tasks
-            log.exception("no plan for service=%s", service.spec.name)
-            return ServicePlan(wake_at=batch.now + PLAN_AGAIN_S * NS)
+        return plan_service(Context(service, nodes, batch.now, swarm_id), tasks)
 
     def mark_all(self) -> None:
         view = self._store.view()

@@ -104,8 +104,9 @@ class Reaper:
         history = history_limit(batch.view.cluster())
         while self._slots and not batch.full:
             service_id, slot, node_id = self._slots.pop()
-            for task in reap(batch.view.tasks_of_slot(service_id, slot, node_id), nodes, history):
-                batch.delete(task)
+            with batch.isolated(service_id):
+                for task in reap(batch.view.tasks_of_slot(service_id, slot, node_id), nodes, history):
+                    batch.delete(task)
 
     def mark(self, tasks: Sequence[Task]) -> None:
         ended = (task for task in tasks if task.desired_state > TaskState.RUNNING or task.job_iteration is not None)

@@ -63,13 +63,14 @@ def _step(batch: Batch) -> int | None:
         return wake_at
     nodes = {node.id: node for node in view.all(Node)}
     for service, moves_a_minute in budgets:
-        due = balance.allowed_at(view.tasks_of_service(service.id), moves_a_minute, batch.now)
-        if due > batch.now:
-            wake_at = min(wake_at, due)
-        elif (move := balance.next_move(service, tasks, nodes, batch.now)) is not None:
-            log.info("moving a task of service=%s slot=%d from=%s", service.spec.name, move.task.slot, move.source)
-            _put(batch, service, move, nodes)
-            return wake_at
+        with batch.isolated(service.id):
+            due = balance.allowed_at(view.tasks_of_service(service.id), moves_a_minute, batch.now)
+            if due > batch.now:
+                wake_at = min(wake_at, due)
+            elif (move := balance.next_move(service, tasks, nodes, batch.now)) is not None:
+                log.info("moving a task of service=%s slot=%d from=%s", service.spec.name, move.task.slot, move.source)
+                _put(batch, service, move, nodes)
+                return wake_at
     return wake_at
 
 

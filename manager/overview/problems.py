@@ -15,12 +15,13 @@ from cryptography import x509
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
-from api.types.usage import NodeUsage
+from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from api.wire import httplabels
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
 from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
+from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import WAITING
@@ -42,6 +43,7 @@ REJOINED_NS: Final = 60 * 60 * NS
 """For this long, a manager that had to give up its log is reported."""
 RENEWAL_SHARE: Final = 0.15
 """Certificates are renewed long before so little of their life is left."""
+MESSAGE_CHARACTERS_MAX: Final = 500
 PAUSED: Final = {updatestatus.PAUSED: "update paused", updatestatus.ROLLBACK_PAUSED: "rollback paused"}
 _LEAVES: Final = {
     EvictionCause.DRAIN: "its node is drained",
@@ -75,6 +77,7 @@ class Observations(msgspec.Struct, frozen=True):
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; the worst first."""
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
+    found += _background(view, observations)
     found += proxy_problems(view, observations.usages)
     found += path_problems(view, observations.usages)
     return found + [problem for each in services for problem in of_service(view, each, now)]
@@ -110,6 +113,28 @@ def _split(view: View, split: Split) -> Iterator[Problem]:
                 f"docker swarm leave --force on {_name(node)}; here: docker node demote {node.id}, "
                 f"docker node rm --force {node.id}; then join it again",
             )
+
+
+def _background(view: View, observations: Observations) -> Iterator[Problem]:
+    """Background tasks of daemons. Only the leader can blame a service: other nodes speak for themselves."""
+    for node_id, usage in observations.usages.items():
+        if not usage.background or (node := view.get(Node, node_id)) is None:
+            continue
+        hint = f"see the log of {_name(node)}: journalctl -u shoald"
+        for each in usage.background[:BACKGROUND_PROBLEMS_MAX]:
+            why = each.message[:MESSAGE_CHARACTERS_MAX]
+            if node_id == observations.leader and (service := view.get(Service, each.object_id)) is not None:
+                yield unprocessable(service, why, hint)
+            else:
+                yield _of_node(node, "daemon", f"The daemon of {_name(node)} has a problem", why, hint)
+
+
+def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
+    """An unexpected error about one service."""
+    name = service.spec.name
+    hint = "; ".join(filter(None, (f"undo the last change of {name}, or remove it", hint)))
+    what = f"The managers cannot process {name}"
+    return Problem(about="tasks", kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
 
 # --- nodes ------------------------------------------------------------------------------------------------------------
@@ -230,12 +255,22 @@ def _name(node: Node) -> str:
 
 def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
+    try:
+        yield from _of_service(view, service, now)
+    except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
+        yield unprocessable(service, repr(error))
+
+
+def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     name, tasks = service.spec.name, view.tasks_of_service(service.id)
 
     def problem(about: str, what: str, why: str, hint: str) -> Problem:
         return Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
     yield from service_problems(view, service, now)
+    if ignored := label_names.warnings(service.spec):
+        hint = "correct or remove it; the labels are listed in the manual"
+        yield problem("labels", f"{name} has a label without effect", "; ".join(ignored), hint)
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)
@@ -342,6 +377,8 @@ def is_sound(view: View, service: Service) -> bool:
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
+        return False
+    if label_names.warnings(service.spec):
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False

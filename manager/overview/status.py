@@ -28,13 +28,35 @@ from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels import canary, homes, revisions
 from manager.labels.definitions import VOLUMES
-from manager.overview.problems import of_service
+from manager.overview.problems import of_service, unprocessable
 from manager.spec import updatestatus
 from manager.store.view import View
 
 
 def report(view: View, stored: Service, now: int) -> ServiceReport:
     """Under a leader of 0.1.0, the state is inferred as the next leader will infer it."""
+    try:
+        return _report(view, stored, now)
+    except Exception as error:  # noqa: BLE001 - one service must not hide the state of all others
+        counts = count_tasks(stored, view.tasks_of_service(stored.id))
+        return ServiceReport(
+            id=stored.id,
+            name=stored.spec.name,
+            mode=stored.spec.mode.name,
+            running_tasks=counts.running_tasks,
+            desired_tasks=counts.desired_tasks,
+            rollout=None,
+            canary=None,
+            schedule=None,
+            scaling=None,
+            volumes=None,
+            waiting=[],
+            leaving=[],
+            problems=[unprocessable(stored, repr(error))],
+        )
+
+
+def _report(view: View, stored: Service, now: int) -> ServiceReport:
     tasks = view.tasks_of_service(stored.id)
     service = homes.recorded(revisions.migrated(stored, tasks), tasks, now)
     counts = count_tasks(service, tasks)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -11,6 +12,7 @@ import msgspec
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire import publishing
+from base.taskhealth import isolated
 from manager.labels import dependson, exclusive, volumesets
 from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
@@ -64,20 +66,36 @@ class Scheduler:
         if not pending:
             self._held = self._fencing = False
             return []
-        pending = [_current(view, task) for task in pending]
         now = self._store.clock.now_ns()
         held: list[Decision] = []
         free: list[Task] = []
-        for task in pending:
-            reason = dependson.hindrance(view, task) or exclusive.hindrance(view, task, nodes, now)
-            if reason := reason or volumesets.placement(view, task)[1]:
-                held.append(Decision(task, "", reason))
-            elif volumesets.shares_with(view, task, free):
-                held.append(Decision(task, "", "waiting for the node of another task that uses its volume"))
-            else:
-                free.append(task)
+        for stored in pending:
+            with isolated(stored.service_id):
+                task = _current(view, stored)
+                reason = dependson.hindrance(view, task) or exclusive.hindrance(view, task, nodes, now)
+                if reason := reason or volumesets.placement(view, task)[1]:
+                    held.append(Decision(task, "", reason))
+                elif volumesets.shares_with(view, task, free):
+                    held.append(Decision(task, "", "waiting for the node of another task that uses its volume"))
+                else:
+                    free.append(task)
         self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
-        return held + decide(free, nodes.values(), view.all(Task), now)
+        return held + _decide(free, nodes, view, now)
+
+
+def _decide(tasks: list[Task], nodes: Mapping[str, Node], view: View, now: int) -> list[Decision]:
+    """All tasks are decided together. If that fails, the services that fail on their own are left out."""
+    with suppress(Exception):  # raised again below, unless a service is the cause
+        return decide(tasks, nodes.values(), view.all(Task), now)
+    by_service: dict[str, list[Task]] = {}
+    for task in tasks:
+        by_service.setdefault(task.service_id, []).append(task)
+    sound: list[Task] = []
+    for service_id, own in by_service.items():
+        with isolated(service_id):
+            decide(own, nodes.values(), (), now)
+            sound += own
+    return decide(sound, nodes.values(), view.all(Task), now)
 
 
 def _current(view: View, task: Task) -> Task:
@@ -91,10 +109,11 @@ def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -
     stale = False
     while left and not batch.full:
         decision = left.popleft()
-        if not _stands(decision, batch.view, nodes):
-            stale = True
-        elif (decided := _decided(decision, nodes.get(decision.node_id), batch.now)) is not None:
-            batch.put(decided)
+        with batch.isolated(decision.task.service_id):
+            if not _stands(decision, batch.view, nodes):
+                stale = True
+            elif (decided := _decided(decision, nodes.get(decision.node_id), batch.now)) is not None:
+                batch.put(decided)
     return stale
 
 

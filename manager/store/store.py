@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from api import errors
 from api.types.objects import Service
 from base.clock import Clock
-from base.taskhealth import Outcome, isolated
+from base.taskhealth import Outcome, isolated, progress
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
 from manager.store.pending import PendingView
 from manager.store.proposer import Applied, MemoryProposer, Proposer
@@ -183,6 +183,7 @@ class Store:
         self._own[index] = data, transaction
         self._pending_view.propose(index, transaction)
         applied = await asyncio.shield(self._last)
+        progress()
         _raise_rejection(applied.result)
         return value
 

@@ -1,6 +1,9 @@
 """The queue of changes. Each watcher has its own, bounded queue; a watcher that falls behind is told to scan again.
 
 Invariant: a watcher misses nothing if it handles every batch, and rescans when told to.
+
+In a supervised loop, the time outside `next` counts as work, so a loop that hangs is reported. While the loop skips an
+object (`base.taskhealth.isolated`), it is told to rescan at intervals.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
+from base import taskhealth
 from manager.store.memory import Change
 
 QUEUE_CHANGES_MAX = 16_384
@@ -33,6 +37,8 @@ class Watch:
         self._changes: deque[Change] = deque()
         self._rescan = False
         self._woken = asyncio.Event()
+        self._activity: taskhealth.Activity | None = None
+        self._retry: asyncio.TimerHandle | None = None
 
     def offer(self, changes: Sequence[Change]) -> None:
         """Called by the hub."""
@@ -58,12 +64,22 @@ class Watch:
 
     async def next(self, timeout_s: float | None = None) -> Changes:
         """Wait for changes, at most `timeout_s`; an empty batch when the time is up."""
+        if self._activity is not None:
+            self._activity.end()
+            if self._retry is None and self._activity.health.skips_objects():
+                self._retry = asyncio.get_running_loop().call_later(taskhealth.RETRY_OBJECT_S, self._retry_objects)
         try:
             async with asyncio.timeout(timeout_s):
                 await self._woken.wait()
         except TimeoutError:
             pass
+        if self._activity is not None:
+            self._activity.begin()
         return self.take()
+
+    def _retry_objects(self) -> None:
+        self._retry = None
+        self.overflow()
 
     def take(self) -> Changes:
         """The queued changes, without waiting."""
@@ -74,10 +90,17 @@ class Watch:
         return batch
 
     async def __aenter__(self) -> Watch:
+        self._activity = taskhealth.own_activity()
+        if self._activity is not None:
+            self._activity.begin()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self._owner.forget(self)
+        if self._activity is not None:
+            self._activity.end()
+        if self._retry is not None:
+            self._retry.cancel()
 
 
 class WatchHub:

@@ -5,6 +5,8 @@ A function applies its fault to a site that serves, and undoes it. The test then
 
 from __future__ import annotations
 
+import os
+import random
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,9 +14,11 @@ from dataclasses import dataclass
 from tests.site.client import HOST
 from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, Site
 from tests.site.results import Limit
+from tests.support import background
 from tests.support.https import shoald, wait_served
 
 DAEMON_DOWN_S = 30
+FAILED_TASKS = 5
 
 
 @dataclass(frozen=True)
@@ -103,6 +107,18 @@ def kill_daemon_of_leader(site: Site) -> None:
     _kill_daemon(site, site.leader())
 
 
+def fail_background_tasks(site: Site) -> None:
+    """On the leader, and on the node that gets the client's requests. SHOAL_SITE_SEED repeats a choice."""
+    seed = int(os.environ.get("SHOAL_SITE_SEED", random.randrange(1 << 32)))
+    print(f"SHOAL_SITE_SEED={seed}")
+    rng = random.Random(seed)
+    entry = next(node for node in NODES if site.lab.host(node).address == site.client.address)
+    for node in (site.leader(), entry):
+        for name in rng.sample(sorted(background.supervised(site.lab, node)), FAILED_TASKS):
+            print(f"failing {name} on {node}")
+            background.fail(site.lab, node, name)
+
+
 def restart_database(site: Site) -> None:
     """A damaged volume may show only when a server starts from it."""
     (old,) = site.tasks(DATABASE)
@@ -179,6 +195,7 @@ DATABASE_DOWN = Limit(outage_s=120)
 FAULTS = (
     Fault("rolling update", rolling_update, NO_FAILURE),
     Fault("failed update", failed_update, NO_FAILURE),
+    Fault("a random background task fails", fail_background_tasks, NO_FAILURE),
     Fault("drain of a worker", drain_worker, NO_FAILURE),
     Fault("reboot of a worker", reboot_worker, NO_FAILURE),
     Fault("reboot of the leader", reboot_leader, NO_FAILURE, full_only=True),

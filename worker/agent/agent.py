@@ -87,6 +87,7 @@ class Agent:
         self._peers: list[ManagerPeer] = []
         self._peers_changed = asyncio.Event()
         self._session: Session | None = None
+        self._connected_at = clock.monotonic()
         self._restart = asyncio.Event()
         self.problem = ""
         """Why the last session ended, or did not begin; empty while one lives."""
@@ -102,6 +103,11 @@ class Agent:
     def connected(self) -> bool:
         """Whether a dispatcher has acknowledged a session that still lives."""
         return self._session is not None and bool(self._session.session_id)
+
+    @property
+    def disconnected_s(self) -> float:
+        """For how long the node has had no session."""
+        return 0.0 if self.connected else self._clock.monotonic() - self._connected_at
 
     @property
     def clock(self) -> ClockSeen | None:
@@ -203,6 +209,8 @@ class Agent:
                     each.cancel()
             return (None if talk.cancelled() else talk.result()), session.session_id
         finally:
+            if session.session_id:
+                self._connected_at = self._clock.monotonic()
             self._session = None
             await channel.close(None)
 

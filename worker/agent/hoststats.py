@@ -6,7 +6,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from api.types.usage import NodeUsage, ProxyUsage
+from api.types.usage import BACKGROUND_PROBLEMS_MAX, BackgroundProblem, NodeUsage, ProxyUsage
+from base import taskhealth
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
 BETWEEN_TICKS = 50
@@ -48,6 +49,9 @@ class HostStats:
             disk_size=size,
             http_proxy=self._http_proxy(),
             unreachable=self._unreachable(),
+            background=[
+                BackgroundProblem(message=each.message) for each in taskhealth.problems() if not each.object_id
+            ][:BACKGROUND_PROBLEMS_MAX],
         )
         self._ticks = now
         return self._last

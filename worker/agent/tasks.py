@@ -23,7 +23,7 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS
 from api.types.usage import CounterSample
 from base.clock import Clock
-from base.supervise import OnFailure, TaskOwner, supervised
+from base.supervise import OnFailure, TaskOwner
 from worker.agent.limits import LAG_TOLERATED_S
 from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage, AssignedTask
@@ -214,15 +214,19 @@ class TaskManager:
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
         controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier, self.lease)
         self._controllers[task_id] = controller
-        self._owner.spawn(self._drive(task_id, controller), name=f"controller {task_id}")
+        # A controller keeps no state that could be half changed, so it can start again.
+        self._owner.supervise(
+            partial(self._drive, task_id, controller), name=f"controller {task_id}", on_failure=OnFailure.RESTART
+        )
 
     async def _drive(self, task_id: str, controller: Controller) -> None:
-        # A controller keeps no state that could be half changed.
-        await supervised(controller.run, name=f"tasks/controller {task_id}", on_failure=OnFailure.RESTART)
-        del self._controllers[task_id]
-        if self._tasks[task_id].retired:
-            del self._tasks[task_id]
-            self._exclusive.discard(task_id)
+        if self._controllers.get(task_id) is controller:  # otherwise only the removal of the record has failed
+            await controller.run()
+            del self._controllers[task_id]
+            if self._tasks[task_id].retired:
+                del self._tasks[task_id]
+                self._exclusive.discard(task_id)
+        if task_id not in self._tasks:
             await self._storage.remove(task_id)
 
     async def _moved(self, task_id: str, status: TaskStatus) -> None:

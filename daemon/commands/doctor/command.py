@@ -13,14 +13,28 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, Unavailable
+from api.server.routers.background import BackgroundTasks
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.architectures import unsupported
-from daemon.commands.doctor import firewall, host, hostfacts, kernel, logs, paths, recovery, selftest, swarm, swarmfacts
+from daemon.commands.doctor import (
+    background,
+    firewall,
+    host,
+    hostfacts,
+    kernel,
+    logs,
+    paths,
+    recovery,
+    selftest,
+    swarm,
+    swarmfacts,
+)
 from daemon.commands.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
 from daemon.commands.doctor.hostfacts import PortWanted
 from daemon.config import settings as daemon_config
 from daemon.config.settings import DEFAULT_CONFIG_FILE, Config
 from daemon.hosts import DEFAULT_HOST, split_host
+from daemon.stackdump import THREADS_FILE
 from daemon.swarm.addresses import SWARM_PORT
 from daemon.swarm.state import read_state
 from worker.engine.networks.kernel import xfrm
@@ -81,7 +95,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         about = await swarmfacts.info(client)
     except Unavailable as error:
         process = hostfacts.lock_holder(config.data_root)
-        findings.append(_silent(path, error.message, process, wanted=bool(host_given)))
+        findings.append(_silent(path, error.message, process, config.exec_root, wanted=bool(host_given)))
     else:
         findings.append(ok("daemon", f"shoald {about.shoal_version or about.server_version} responds at {path}"))
         config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
@@ -95,11 +109,13 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     lost = await swarmfacts.losses(client) if about is not None else None
     stalled = await _stalled_paths(client) if about is not None else []
     rotation = await _log_rotation(client) if about is not None else None
+    tasks = await _background_tasks(client) if about is not None else None
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
     return [
         *findings,
+        *(background.judge(tasks) if tasks is not None else ()),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
@@ -123,6 +139,12 @@ async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:
     with suppress(Unavailable):  # a daemon before 0.2.0
         return await client.get("/debug/stalled-paths", list[StalledPath])
     return []
+
+
+async def _background_tasks(client: swarmfacts.DaemonClient) -> BackgroundTasks | None:
+    with suppress(Unavailable):  # a daemon before 0.3.0
+        return await client.get("/debug/background-tasks", BackgroundTasks)
+    return None
 
 
 async def _log_rotation(client: swarmfacts.DaemonClient) -> LogRotation | None:
@@ -154,13 +176,14 @@ def _socket(config: Config, given: str) -> str:
     return path
 
 
-def _silent(path: str, why: str, process: int, *, wanted: bool) -> Finding:
+def _silent(path: str, why: str, process: int, exec_root: Path, *, wanted: bool) -> Finding:
     """Nobody answers at the daemon's socket."""
     if process:
         return fault(
             "daemon",
             f"shoald is running (process {process}), but does not respond at {path}: {why}",
-            f"pass -H if it uses another socket. If it hangs, kill -USR1 {process} writes a stack dump; see its log",
+            f"pass -H if it uses another socket. If it hangs, kill -USR1 {process} writes its stacks to "
+            f"{exec_root / THREADS_FILE}",
         )
     level = fault if wanted else warning
     return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoald install")

@@ -18,7 +18,7 @@ SLOW_S = 0.5
 BEHIND = 1000
 """Entries of the log."""
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
-LATER = frozenset({"disk", "certificates", "raft"})
+LATER = frozenset({"disk", "certificates", "raft", "labels"})
 """Problems that harm nobody yet."""
 
 
@@ -167,6 +167,9 @@ def _judged(facts: SwarmFacts) -> Iterator[Finding]:
         yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
         return
     problems = [each for each in facts.problems if each.about != "managers"]
+    problems = [
+        each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
+    ]  # `background.py`
     for each in problems:
         level = warning if each.about in LATER else fault
         yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)

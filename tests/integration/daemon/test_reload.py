@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import time
 from pathlib import Path
 from typing import Any
@@ -76,3 +77,37 @@ def test_the_daemon_tells_what_it_is_doing(tmp_path: Path) -> None:
         told = path.read_text()
         assert "_serve (main.py:" in told
         assert "thread MainThread" in told
+
+
+def test_stacks_are_written_while_the_event_loop_is_blocked(tmp_path: Path) -> None:
+    """Reloading reads the configuration on the event loop, and a FIFO without a writer blocks that."""
+    settings = tmp_path / "daemon.json"
+    settings.write_text("{}")
+    with running("--config-file", str(settings)) as api:
+        settings.unlink()
+        os.mkfifo(settings)
+        os.kill(api.pid, signal.SIGHUP)
+        dump = api.path.with_name("run") / "thread-stacks.txt"
+
+        def dumped() -> bool:
+            os.kill(api.pid, signal.SIGUSR1)
+            return dump.exists() and " in reload" in dump.read_text()
+
+        until(dumped, timeout_s=20, what="the blocked call to be in the dump")
+        assert dump.stat().st_mode & 0o777 == 0o600
+
+
+def test_the_watchdog_is_fed_until_the_event_loop_is_blocked(tmp_path: Path) -> None:
+    settings = tmp_path / "daemon.json"
+    settings.write_text("{}")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "n"))
+        systemd.settimeout(20)
+        environment = f"export NOTIFY_SOCKET={tmp_path / 'n'} WATCHDOG_USEC=3000000\n"
+        with running("--config-file", str(settings), before=environment) as api:
+            assert [systemd.recv(100) for _ in range(4)].count(b"WATCHDOG=1") >= 3
+            settings.unlink()
+            os.mkfifo(settings)
+            os.kill(api.pid, signal.SIGHUP)
+            dump = api.path.with_name("run") / "thread-stacks.txt"
+            until(lambda: " in reload" in dump.read_text(), timeout_s=20, what="a dump before the limit")

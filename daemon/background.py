@@ -1,0 +1,50 @@
+"""Reports the daemon's background tasks, and fails one for a test."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from api.errors import Forbidden, NotFound
+from api.server.routers.background import BackgroundTasks, SupervisedTask, TaskProblem
+from base import taskhealth
+
+ALLOW_FAULTS = "allow-task-faults"
+"""A file in the exec root. Only a host's root user can create it, so API clients alone cannot fail tasks."""
+
+
+class Background:
+    """Satisfies `api.server.routers.background.BackgroundBackend`."""
+
+    def __init__(self, exec_root: Path) -> None:
+        self._allow_faults = exec_root / ALLOW_FAULTS
+
+    def tasks(self) -> BackgroundTasks:
+        return BackgroundTasks(
+            supervised=[
+                SupervisedTask(
+                    name=each.name,
+                    on_failure=each.on_failure.value,
+                    starts=each.starts,
+                    running=each.attempt is not None,
+                )
+                for each in taskhealth.supervised
+            ],
+            short=sorted(task.get_name() for task in taskhealth.short),
+            problems=[
+                TaskProblem(
+                    name=each.task,
+                    state=each.state.value,
+                    failures=each.failures,
+                    object_id=each.object_id,
+                    message=each.message,
+                )
+                for each in taskhealth.problems()
+            ],
+        )
+
+    def fail(self, name: str) -> None:
+        """Raises Forbidden, NotFound."""
+        if not self._allow_faults.exists():
+            raise Forbidden(f"failing a task is for tests, and needs the file {self._allow_faults}")
+        if not taskhealth.interrupt(name, RuntimeError("injected failure")):
+            raise NotFound(f"no running background task is named {name!r}")

@@ -1,0 +1,98 @@
+"""Labels without an effect get a warning, and both spellings of a time zone work."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from base.clock import NS
+from manager.cron import schedule as cron
+from manager.labels import names, validate, volumelabels
+from tests.unit.manager.swarm import Swarm, service_spec
+
+NOT_OF_SERVICES = {
+    "shoal.backup.snapshot",
+    "shoal.follow",
+    "shoal.images",
+    "shoal.node",
+    "shoal.selftest",
+    "shoal.slice",
+    "shoal.stack.file",
+    "shoal.volumes.old-copy-of",
+}
+BACKUP = {"shoal.backup.repository": "/srv", "shoal.backup.secret": "key"}
+
+
+@pytest.mark.parametrize(
+    ("wrong", "right"),
+    [
+        ("shoal.backups", "shoal.backup"),
+        ("shoal.volume", "shoal.volumes"),
+        ("shoal.exclusiv", "shoal.exclusive"),
+        ("shoal.min_available", "shoal.min-available"),
+        ("Shoal.Canary", "shoal.canary"),
+        ("shoal.schedule.tzone", "shoal.schedule.zone"),
+        ("shoal.https.host", "shoal.http.host"),
+    ],
+)
+def test_a_misspelled_label_gets_the_nearest_name(wrong: str, right: str) -> None:
+    spec = replace(service_spec(), labels={wrong: "x", "shoal.mesh": "local", "shoaling": "x"})
+    assert names.warnings(spec) == [f"unknown label '{wrong}' has no effect: did you mean {right}?"]
+
+
+def test_a_service_label_on_the_container_gets_a_warning_unless_the_service_has_it_too() -> None:
+    spec = service_spec(labels={"shoal.volumes": "move"})
+    (warning,) = names.warnings(spec)
+    assert "shoal.volumes" in warning
+    assert "deploy.labels" in warning
+    assert not names.warnings(replace(spec, labels={"shoal.volumes": "move"}))
+
+
+def test_every_label_in_the_source_is_known() -> None:
+    """A new service label belongs in `names.NAMES`; another new name in `NOT_OF_SERVICES`."""
+    lines = (Path(__file__).parents[2] / "wirenames/pinned.txt").read_text().splitlines()
+    pinned = {line.split()[1] for line in lines if line.startswith("name shoal.") and not line.endswith(".")}
+    assert {name for name in pinned if not names.is_service_label(name)} == NOT_OF_SERVICES
+
+
+async def test_the_service_is_accepted_and_the_warning_is_a_problem(tmp_path: Path) -> None:
+    spec = replace(service_spec(), labels={"shoal.backups": "@daily"})
+    async with Swarm(tmp_path) as swarm:
+        control = swarm.first.control()
+        await control.create_service(spec)
+        (warning,) = control.warnings(spec)
+        await swarm.until_running("web", 1)
+        assert swarm.first.manager is not None
+        assert [(each.about, each.why) for each in swarm.first.manager.problems()] == [("labels", warning)]
+
+
+@pytest.mark.parametrize("word", ["zone", "timezone"])
+def test_schedules_and_backups_take_both_spellings(word: str) -> None:
+    table = cron.cron_schedule({"shoal.schedule": "@daily", f"shoal.schedule.{word}": "Asia/Tokyo"})
+    policy = volumelabels.backup_policy({"shoal.backup": "@daily", f"shoal.backup.{word}": "Asia/Tokyo", **BACKUP})
+    assert table is not None
+    assert policy is not None
+    assert table.zone == policy.schedule.zone == ZoneInfo("Asia/Tokyo")
+
+
+def test_a_schedule_takes_an_interval() -> None:
+    table = cron.cron_schedule({"shoal.schedule": "@every 90s", "shoal.schedule.overlap": "queue"})
+    assert table is not None
+    assert (table.next(0), table.overlap) == (90 * NS, "queue")
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [{"shoal.schedule": "@every 1h"}, {"shoal.schedule": "@daily", cron.TIMEZONE: "UTC"}, {volumelabels.ZONE: "UTC"}],
+)
+def test_the_new_forms_wait_for_managers_that_know_them(labels: dict[str, str]) -> None:
+    assert validate.needed(labels).level == 4
+
+
+def test_a_time_that_the_zone_always_skips_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="never occurs in Europe/Berlin"):
+        cron.cron_schedule({"shoal.schedule": "*/10 2 * 3 0L", "shoal.schedule.zone": "Europe/Berlin"})
