@@ -164,6 +164,29 @@ def test_idle_connections_to_a_dead_task_end_when_it_is_replaced(lab: Lab) -> No
                 lab.heal()
 
 
+def test_an_ended_task_does_not_keep_its_address_on_its_host(lab: Lab) -> None:
+    """An open descriptor keeps its namespace alive, as do sockets that wait for an unreachable peer."""
+    create_named(lab, "old", *on("w1"))
+    wait_running(lab, "old", 1)
+    (task,), (address,) = running_tasks(lab, "old"), addresses(lab, "old").values()
+    enter = ("nsenter", "-t", str(task["Status"]["ContainerStatus"]["PID"]), "-n", "sh", "-c", "echo; exec cat")
+    argv = lab.command("w1", enter)
+    with (
+        closing(Client(lab, "w1", "client", SHOP)) as client,
+        subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=lab.environment()) as holder,
+    ):
+        assert holder.stdout is not None
+        assert holder.stdout.readline() == b"\n"
+        cli(lab).ok("service", "rm", "old")
+        create_named(lab, "shop", "-p", "8080:80", "--replicas", "11", *on("w2"))
+        wait_running(lab, "shop", 11)
+        assert address in addresses(lab, "shop").values()
+        fetch = ("nsenter", "-t", str(client.pid), "-n", "busybox", "timeout", "1", "busybox", "wget", "-qO-", address)
+        until(
+            lambda: lab.run("w1", *fetch).stdout == "shop\n", timeout_s=10, what="the address to lead to its new task"
+        )
+
+
 def test_a_lost_address_of_the_gateway_bridge_is_repaired(lab: Lab) -> None:
     create_named(lab, "shop", "-p", "8080:80", *on("w1"))
     wait_running(lab, "shop", 1)

@@ -52,6 +52,9 @@ log = logging.getLogger(__name__)
 P = ParamSpec("P")
 R = TypeVar("R")
 
+LINGER_S = 1.0
+"""Time for an ended container's last packets."""
+
 
 class Report(msgspec.Struct, frozen=True):
     """The result of a check."""
@@ -113,6 +116,8 @@ class Overlays:
         """The networks whose `_peers` and filters have all changes so far."""
         self._vips = VipTables(self.state, self._pool, sandboxes)
         self._filters = BridgeFilters(self.state, self._pool, directory, sandboxes)
+        self._lingering: dict[str, set[str]] = {}
+        """By network: the links of containers that have just left."""
         self._learning: dict[str, socket.socket] = {}
         """The networks whose VXLAN link learns, with the result of `learning.begin`."""
 
@@ -376,6 +381,21 @@ class Overlays:
         for made in sandbox.endpoints:
             if made.overlay:
                 await self._tried(self._drop_if_unused(made.network_id), f"removal of network {made.network_id}")
+                if made.network_id not in self._lingering:
+                    self._owner.spawn(self._remove_lingering(made.network_id), name=f"links {made.network_id}")
+                self._lingering.setdefault(made.network_id, set()).add(made.link)
+
+    async def _remove_lingering(self, network_id: str) -> None:
+        """A socket that waits for an unreachable peer keeps an ended container's namespace alive for minutes. Its link
+        would take the packets for the next holder of its address."""
+        try:
+            while links := set(self._lingering[network_id]):
+                await asyncio.sleep(LINGER_S)
+                with suppress(OSError):  # the network's namespace is gone
+                    await self._run(vxlan.remove_ports, self.path(network_id), links.__contains__)
+                self._lingering[network_id] -= links
+        finally:
+            del self._lingering[network_id]
 
     async def _drop_if_unused(self, network_id: str) -> None:
         if network_id not in self.state.networks:
@@ -456,6 +476,9 @@ class Overlays:
                 await self._set_up(network.id)
                 return "namespace was missing" if stood else ""  # a container is about to join
             await self._filters.write_sources(network)
+            links = {made.link for sandbox in self._sandboxes() for made in sandbox.endpoints}
+            links |= self._lingering.get(network.id, set())
+            await self._run(vxlan.remove_ports, path, lambda name: name not in links)  # left by the last daemon
             async with self._lock:
                 wanted = self.state.peers(network.id)
                 found = await self._run(vxlan.differences, path, wanted)

@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
@@ -124,6 +124,20 @@ def _unlink() -> None:
     if index is not None:
         with RouteSocket() as route:
             route.remove_link(index)
+
+
+def remove_ports(path: Path, chosen: Callable[[str], bool]) -> None:
+    """Remove the containers' links whose names are `chosen`."""
+
+    def work() -> None:
+        with RouteSocket() as route:
+            for index, name in socket.if_nameindex():
+                if name not in ("lo", BRIDGE, VXLAN) and chosen(name):
+                    with contextlib.suppress(OSError):  # the kernel was faster
+                        if route.kind(index) == "veth":
+                            route.remove_link(index)
+
+    netns.call(path, work)
 
 
 def change(path: Path, missing: Mapping[str, str], surplus: frozenset[str]) -> None:
