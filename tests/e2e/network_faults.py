@@ -188,13 +188,13 @@ class Client:
         wrong = [each for each in self.responses if each.body not in ("", each.service)]
         assert not wrong, f"{len(wrong)} responses to {self.name} on {self.host} from a wrong service: {wrong[:6]}"
 
-    def assert_recovers(self, service: str, since_s: float) -> None:
-        """Each way succeeds STREAK times in a row, and no request fails later than RECOVERY_S after `since_s`."""
+    def assert_recovers(self, service: str, since_s: float, within_s: float = RECOVERY_S) -> None:
+        """Each way succeeds STREAK times in a row, and no request fails later than `within_s` after `since_s`."""
         for way in WAYS:
 
             def steady(way: str = way) -> bool:
                 seen = self.since(since_s, service, way)
-                late = [each for each in seen if not each.body and each.began_s > since_s + RECOVERY_S]
+                late = [each for each in seen if not each.body and each.began_s > since_s + within_s]
                 assert not late, f"{self.name} on {self.host}, {late[0].began_s - since_s:.1f} s later: {late[0]}"
                 return len(seen) >= STREAK and all(each.body for each in seen[-STREAK:])
 

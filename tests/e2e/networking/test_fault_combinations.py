@@ -23,6 +23,7 @@ from lab.wait import until
 from tests.e2e import network_faults as faults
 from tests.e2e.conftest import RUN
 from tests.e2e.network_faults import CONTROL, VXLAN, Client, create_named, peer_state, restart_daemon, running_tasks
+from tests.e2e.networks import HEALED_S
 from tests.support.swarm_cli import cli, node_is
 
 MINUTES = float(os.environ.get("SHOAL_MINUTES") or 0)
@@ -134,7 +135,7 @@ class Site:
     def _reaches(self, client: str, server: str) -> bool:
         return client == server or self.fault.serves or self.faulty not in (client, server)
 
-    def check(self) -> None:
+    def check(self, within_s: float = faults.RECOVERY_S) -> None:
         """A node without managers cannot know of new tasks, so its clients only must not reach a wrong service."""
         until(self._is_complete, timeout_s=90, what="all tasks to run", interval_s=0.3)
         since_s = time.monotonic()
@@ -142,7 +143,7 @@ class Site:
         for client in self.clients:
             for name, servers in hosts.items():
                 if client.host in self.managed and any(self._reaches(client.host, each) for each in servers):
-                    client.assert_recovers(name, since_s)
+                    client.assert_recovers(name, since_s, within_s)
         for client in self.clients:
             client.assert_right_services()
 
@@ -190,7 +191,7 @@ def test_operations_during_a_partial_failure(lab: Lab) -> None:
             site.faulty = ""
             swarm.wait_ready(lab, len(HOSTS))
             until(lambda: all_respond(lab), timeout_s=60, what="all nodes to respond", interval_s=0.3)
-            site.check()
+            site.check(HEALED_S)  # a node is ready before it has caught up
             if time.monotonic() >= deadline_s:
                 break
     finally:
