@@ -33,6 +33,7 @@ from api.server.routers import (
     selftest,
     service,
     service_logs,
+    settings,
     swarm,
     swarm_volume,
     system,
@@ -111,6 +112,7 @@ class Daemon:
             ],
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
+        self._engine.networks.share_ports(self._swarm.release_port)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
         self._gc = GarbageCollection(config, self._engine, self._images.needed)
@@ -129,6 +131,7 @@ class Daemon:
             *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
             *background.routes(Background(config.exec_root)),
+            *settings.routes(self._system.pending_settings),
             *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
@@ -209,7 +212,7 @@ class Daemon:
         self._config, waiting = reloaded(self._config, read)
         logsetup.set_level(self._config.log_level)
         self._engine.reload(self._config)
-        self._system.reload(self._config)
+        self._system.reload(self._config, waiting)
         log.info("configuration reloaded")
         if waiting:
             log.warning("changed settings need a restart to take effect settings=%s", ",".join(waiting))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from ipaddress import IPv4Network
+import shutil
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from api.errors import NotFound
 from api.types.container import LogConfig
 from api.types.system import LogRotation
-from api.wire.ipam import AddressPools
 from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
+from daemon.config.networking import networking
 from daemon.config.settings import Config
 from daemon.enginedb import engine_records
 from daemon.logrotation import rotates_by_default
@@ -29,7 +29,6 @@ from worker.engine.events.bus import EventBus
 from worker.engine.images.builtin import ensure_busybox
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import ImageStore
-from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.plugins.engine import Plugins
@@ -68,12 +67,16 @@ class Engine:
         self.store = ImageStore(self.records, data, self.events, clock)
         self.images = ImageService(self.store)
         self.registries = Registries(self.store, reaching)
-        self.networks = NetworkController(self.records, run, data, self.events, _networking(config), clock)
+        self.networks = NetworkController(self.records, run, data, self.events, networking(config), clock)
         self.plugins = Plugins(data, run, reaching, self.events, clock, config.runtime)
         self.finder = Finder(managed=self.plugins)
         self.volumes = VolumeStore(self.records, data, self.events, clock, self.finder, self.remap.ids.root)
         self.runtime = Runtimes(
-            run, config.runtime, config.runtimes, clock, always_scope=config.cgroup_driver == "systemd"
+            run,
+            config.runtime,
+            _installed(config.runtime) | config.runtimes,
+            clock,
+            always_scope=config.cgroup_driver == "systemd",
         )
         self.containers = Containers(
             records=self.records,
@@ -152,30 +155,6 @@ class Engine:
         await self._open.aclose()
 
 
-def _networking(config: Config) -> NetworkConfig:
-    pools = AddressPools()
-    if config.default_address_pools:
-        pools = AddressPools(tuple((IPv4Network(pool.base), pool.size) for pool in config.default_address_pools))
-    return NetworkConfig(
-        bridge=config.bridge,
-        remove_bridge=config.remove_bridge,
-        bip=config.bip,
-        fixed_cidr=config.fixed_cidr,
-        ipv6=config.ipv6,
-        bip6=config.bip6 if config.ipv6 else "",
-        fixed_cidr_v6=config.fixed_cidr_v6 if config.ipv6 else "",
-        default_gateway=config.default_gateway,
-        default_gateway_v6=config.default_gateway_v6,
-        icc=config.icc,
-        ip_masq=config.ip_masq,
-        ip_forward_no_drop=config.ip_forward_no_drop,
-        ip=config.ip,
-        userland_proxy=config.userland_proxy,
-        host_gateway_ips=config.host_gateway_ip,
-        pools=pools,
-        mtu=config.mtu,
-        default_options=config.default_network_opts,
-        dns=config.dns,
-        dns_search=config.dns_search,
-        dns_options=config.dns_opts,
-    )
+def _installed(default: str) -> dict[str, tuple[str, ...]]:
+    """Whichever of crun and runc is installed beside the default. If it is not, its name means the default."""
+    return {name: (path,) for name in ("crun", "runc") if name != Path(default).name and (path := shutil.which(name))}

@@ -10,7 +10,7 @@ import os
 import platform
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from msgspec import UNSET
@@ -67,6 +67,7 @@ class System:
         self._filesystem = _filesystem(config.data_root)
         self._runtime_version = _program_version(config.runtime)
         self._commit = commit()
+        self._waiting: Sequence[str] = ()
 
     def version(self) -> VersionInfo:
         found = VersionInfo(
@@ -177,6 +178,7 @@ class System:
             warnings=[
                 *_warnings(self._config, self._host),
                 *(swarm.warnings or ()),
+                *(f"WARNING: {text}" for text in self.pending_settings()),
                 *(f"WARNING: {each.message}" for each in taskhealth.problems()),
             ],
             default_address_pools=[
@@ -187,9 +189,21 @@ class System:
             swarm=swarm,
         )
 
-    def reload(self, config: Config) -> None:
-        """Describe the daemon by `config` from now on, and publish the reload."""
-        self._config = config
+    def pending_settings(self) -> list[str]:
+        """A sentence for each changed setting that is not in force."""
+        return [
+            *(f"the changed setting {name.replace('_', '-')} waits for a restart of shoald" for name in self._waiting),
+            *(
+                f"the default bridge does not match the setting {name}, which waits for a start of shoald with no "
+                "container on that bridge"
+                for name in self._engine.networks.pending_settings()
+            ),
+        ]
+
+    def reload(self, config: Config, waiting: Sequence[str]) -> None:
+        """Describe the daemon by `config` from now on, and publish the reload. `waiting`: the fields of `Config` whose
+        change needs a restart."""
+        self._config, self._waiting = config, waiting
         self._engine.events.publish("daemon", "reload", self._id, _reload_attributes(config))
 
     def events(

@@ -35,6 +35,9 @@ class AddressPools(msgspec.Struct, frozen=True):
         (IPv4Network("192.168.0.0/16"), 20),
     )
 
+    bases6: tuple[tuple[IPv6Network, int], ...] = ()
+    """Without any, IPv6 subnets are unique local addresses."""
+
     def candidates(self) -> Iterator[IPv4Network]:
         for base, size in self.bases:
             yield from base.subnets(new_prefix=size)
@@ -49,6 +52,20 @@ def choose_subnet(pools: AddressPools, taken: Iterable[IPv4Network]) -> IPv4Netw
     raise Unavailable(
         "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network"
     )
+
+
+def choose_subnet6(pools: AddressPools, taken: Iterable[IPv6Network]) -> IPv6Network:
+    """As `choose_subnet`. A taken subnet may cover billions of pieces, so the search continues after its end."""
+    used = list(taken)
+    for base, size in pools.bases6:
+        start = int(base.network_address)
+        while start <= int(base.broadcast_address):
+            candidate = IPv6Network((start, size))
+            ends = [int(other.broadcast_address) for other in used if candidate.overlaps(other)]
+            if not ends:
+                return candidate
+            start = max(*ends, int(candidate.broadcast_address)) + 1
+    raise Unavailable("could not find an available, non-overlapping IPv6 address pool to assign to the network")
 
 
 def choose_local(digits: str, taken: Iterable[IPv6Network]) -> IPv6Network:

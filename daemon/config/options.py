@@ -202,6 +202,12 @@ OPTIONS: tuple[Option, ...] = (
     Option("ui-read-only", ("--ui-read-only",), "make the web UI read-only", "switch"),
     Option("api-cors-header", ("--api-cors-header",), "origin from which browsers may call the API"),
     Option(
+        "swarm-peer-port",
+        ("--swarm-peer-port",),
+        "TCP port for direct copies between nodes, the same on all (default 7946; 0: do not listen)",
+        "number",
+    ),
+    Option(
         "swarm-wide-api",
         ("--swarm-wide-api",),
         "on a manager, list and reach the containers of all nodes on every socket, as on swarm.sock",
@@ -282,7 +288,7 @@ FOREIGN: tuple[Foreign, ...] = (
     Foreign("allow-direct-routing", "other hosts can reach only published ports", "switch", harmless=(False,)),
     Foreign("ip-forward", "containers need IP forwarding to reach other hosts", "switch", harmless=(True,)),
     Foreign("experimental", "Shoal has no experimental features", "switch"),
-    Foreign("features", "Shoal has no feature flags", "object", "feature"),
+    Foreign("features", "Shoal has no feature flags, except that cdi can be turned off", "object", "feature"),
     Builder("builder", "only its gc section has an effect", "object"),
     Foreign("raw-logs", "logs always have full timestamps and no colors", "switch"),
     Foreign("network-control-plane-mtu", "the control plane uses TCP", "number"),

@@ -100,12 +100,29 @@ def _pool(item: Any) -> AddressPool:
     if isinstance(item, str):
         item = dict(part.partition("=")[::2] for part in item.split(","))
     try:
-        pool = AddressPool(base=str(ipaddress.ip_network(item["base"])), size=int(item["size"]))
-    except (KeyError, TypeError, ValueError, OverflowError) as error:
+        fields = {key.lower(): value for key, value in item.items()}  # as dockerd reads them, with host bits too
+        base, size = ipaddress.ip_network(str(fields["base"]), strict=False), int(fields["size"])
+    except (AttributeError, KeyError, TypeError, ValueError, OverflowError) as error:
         raise InvalidArgument(f"default-address-pools: needs base and size: {error}") from None
-    if pool.size < ipaddress.ip_network(pool.base).prefixlen:
-        raise InvalidArgument(f"default-address-pools: size {pool.size} is larger than its base {pool.base}")
-    return pool
+    if size < base.prefixlen:
+        raise InvalidArgument(f"default-address-pools: size {size} is larger than its base {base}")
+    if size > base.max_prefixlen:
+        raise InvalidArgument(f"default-address-pools: size {size} is not a prefix length of {base}")
+    return AddressPool(base=str(base), size=size)
+
+
+def _subnet(key: str, family: Callable[..., object], text: Any) -> str:
+    """Without its host bits."""
+    try:
+        return str(family(str(text), strict=False)) if text else ""
+    except ValueError as error:
+        raise InvalidArgument(f"{key}: {error}") from None
+
+
+def _peer_port(port: int) -> int:
+    if not 0 <= port < 65536:
+        raise InvalidArgument(f"swarm-peer-port: {port} is not a port")
+    return port
 
 
 def _network_options(given: Any) -> dict[str, dict[str, str]]:
@@ -150,10 +167,8 @@ READERS: Mapping[str, Callable[[Any], Any]] = {
     **{
         key: partial(_called, key, read)
         for key, read in (
-            ("bip", ipaddress.ip_interface),
+            ("bip", ipaddress.IPv4Interface),
             ("bip6", ipaddress.IPv6Interface),
-            ("fixed-cidr", ipaddress.IPv4Network),
-            ("fixed-cidr-v6", ipaddress.IPv6Network),
             ("default-gateway", ipaddress.IPv4Address),
             ("default-gateway-v6", ipaddress.IPv6Address),
             ("ip", ipaddress.ip_address),
@@ -161,6 +176,8 @@ READERS: Mapping[str, Callable[[Any], Any]] = {
     },
     "default-address-pools": _pools,
     "default-network-opts": _network_options,
+    "fixed-cidr": partial(_subnet, "fixed-cidr", ipaddress.IPv4Network),
+    "fixed-cidr-v6": partial(_subnet, "fixed-cidr-v6", ipaddress.IPv6Network),
     "host-gateway-ip": _gateways,
     "hosts": _hosts,
     "labels": _labels,
@@ -168,7 +185,9 @@ READERS: Mapping[str, Callable[[Any], Any]] = {
     "log-level": _level,
     "log-opts": _log_options,
     "metrics-addr": _listener,
+    "mtu": lambda mtu: mtu or 1500,
     "node-generic-resources": _resources,
+    "swarm-peer-port": _peer_port,
     "ui": _listener,
 }
 """By the key of the setting. Settings without a reader are kept as they are."""

@@ -15,8 +15,9 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.peers import PEER_PORT
 from daemon import version
-from daemon.config import configfile, defaults, gc, replacedocker
+from daemon.config import configfile, defaults, gc, networking, replacedocker
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
 from daemon.config.parse import READERS, AddressPool, number, runtime_command
@@ -113,6 +114,7 @@ class Config(msgspec.Struct, frozen=True):
     ui_read_only: bool = False
     api_cors_header: str = ""
     swarm_default_advertise_addr: str = ""
+    swarm_peer_port: int = PEER_PORT
     swarm_wide_api: bool = False
     swarm_root_ca: Path | None = None
     without_effect: tuple[str, ...] = ()
@@ -141,7 +143,15 @@ def load(argv: Sequence[str]) -> Config:
     if settings.get(replacedocker.KEY, path == DEFAULT_CONFIG_FILE and replacedocker.MARKER.exists()):
         settings, ignored = replacedocker.underlay(settings | {replacedocker.KEY: True}, refusals)
     config = _read(settings, refusals)
+    if not config.ipv6:
+        ignored += [
+            f"{key}: needs ipv6"
+            for key, value in (("bip6", config.bip6), ("fixed-cidr-v6", config.fixed_cidr_v6))
+            if value
+        ]
     config = replace(config, without_effect=(*config.without_effect, *ignored))
+    with refusals.gathered():
+        networking.check(networking.networking(config))
     refusals.raise_all()
     return config
 
@@ -196,6 +206,8 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     image_policy = ImagePolicy()
     with refusals.gathered():
         image_policy = gc.take_image_policy(settings)
+    if _turns_cdi_off(settings.get("features")):
+        settings["cdi-spec-dirs"] = []
     for foreign in FOREIGN:
         if foreign.key in settings:
             with refusals.gathered():
@@ -216,6 +228,11 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     return Config(
         **values, containers=containers, image_policy=image_policy, builder_gc=builder_gc, without_effect=tuple(idle)
     )
+
+
+def _turns_cdi_off(features: Any) -> bool:
+    """The file gives an object, flags a list."""
+    return features.get("cdi") is False if isinstance(features, dict) else "cdi=false" in (features or ())
 
 
 def _read_builder(settings: dict[str, Any]) -> tuple[list[str], tuple[CacheRule, ...]]:

@@ -153,6 +153,10 @@ class Membership:
             if self._member is not None:
                 await self._member.stop()
 
+    def release_port(self, port: int) -> None:
+        if self._member is not None:
+            self._member.peers.release_port(port)
+
     def refresh_description(self) -> None:
         """By another session of the agent."""
         if self._member is not None:
@@ -321,6 +325,7 @@ class Membership:
             self._sealer,
             self._config.exec_root / "late",
             self._services,
+            self._config.swarm_peer_port,
         )
 
     def _addresses(

@@ -23,6 +23,7 @@ import msgspec
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
+from api.types.peers import PEER_PORT
 from base import diskerrors, taskhealth
 from base.clock import Clock
 from base.hostport import split
@@ -95,6 +96,7 @@ class SwarmMember:
         sealer: KeySealer,
         spare: Path,
         services: Sequence[MemberService] = (),
+        peer_port: int = PEER_PORT,
     ) -> None:
         """`spare`: a directory on another disk, for what a full disk refuses."""
         self._services = services
@@ -121,7 +123,7 @@ class SwarmMember:
         """The address of another manager with this node's identity. No manager runs here meanwhile."""
         seeds = [*([state.advertise_addr] if identity.role == "manager" else []), *state.remote_managers]
         rng = random.Random(secrets.randbits(128))
-        self.peers = PeerChannel(lambda: self.identity, self._manager_addrs, self.connect, clock)
+        self.peers = PeerChannel(lambda: self.identity, self._manager_addrs, self.connect, clock, peer_port)
         self.agent = Agent(
             node_id=identity.node_id,
             description=lambda: msgspec.structs.replace(

@@ -68,6 +68,11 @@ class Swarm:
                 self._membership = Membership(*self._parts)
         return self._membership
 
+    def release_port(self, port: int) -> None:
+        """See `PeerChannel.release_port`."""
+        if self._membership is not None:
+            self._membership.release_port(port)
+
     def refresh_description(self) -> None:
         """Have the managers hear how this node describes itself now."""
         if self._membership is not None:

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -33,6 +33,8 @@ Handler = Callable[[PeerStream], Awaitable[None]]
 
 CONNECT_S = 3.0
 HANDSHAKE_S = 15.0
+DIRECT_S = 4.0
+"""For a direct connection with its handshake, if a manager can still be tried."""
 HANDSHAKES_MAX = 256
 """Connections that have not authenticated yet. The oldest one makes room for a new one."""
 RELAY_PREFERRED_S = 60.0
@@ -54,11 +56,14 @@ class PeerChannel:
         clock: Clock,
         port: int = PEER_PORT,
     ) -> None:
+        """`port`: on this and all other nodes. 0: do not listen, and try other nodes at the default port."""
         self._identity = identity
         self._managers = managers
         self._connect_manager = connect_manager
         self._clock = clock
-        self._port = port
+        self._port = port or PEER_PORT
+        self._listens = bool(port)
+        self._listener: socket.socket | None = None
         self.listening = asyncio.Event()
         self._handlers: dict[str, Handler] = {}
         self._owner = TaskOwner("peers")
@@ -72,18 +77,34 @@ class PeerChannel:
     async def run(self, host: str) -> None:
         """Accept connections on `host` until cancelled."""
         try:
-            await supervised(partial(self._accept_all, host), name="peers/listener", on_failure=OnFailure.RESTART)
+            while self._listens:
+                await supervised(partial(self._accept_all, host), name="peers/listener", on_failure=OnFailure.RESTART)
+                await asyncio.sleep(LISTEN_RETRY_S)
+            await asyncio.Event().wait()
         finally:
             await self._owner.close()
 
+    def release_port(self, port: int) -> None:
+        """If this is the channel's port, leave it to a container, and listen again once it is free. Meanwhile other
+        nodes connect through a manager."""
+        if port == self._port and self._listener is not None:
+            log.info("a container publishes TCP port %d; volumes and images travel through a manager", port)
+            self._listener.shutdown(socket.SHUT_RDWR)  # frees the port at once, and makes `accept` fail
+            self._listener = None
+
     async def _accept_all(self, host: str) -> None:
+        """Returns when the port has been released."""
         loop = asyncio.get_running_loop()
-        with await self._listen(host) as listener:
+        with await self._listen(host) as listener, ExitStack() as stack:
+            self._listener = listener
+            stack.callback(setattr, self, "_listener", None)
             self.listening.set()
             while True:
                 try:
                     connection, _ = await loop.sock_accept(listener)
                 except OSError as error:
+                    if self._listener is not listener:
+                        return
                     log.warning("failed to accept a peer connection error=%s", error)
                     await asyncio.sleep(1)
                     continue
@@ -113,10 +134,12 @@ class PeerChannel:
         direct = [""] if peer.addr else []
         relays = list(self._managers())
         failures: list[str] = []
-        for manager in [*relays, *direct] if peer.node_id in self._direct_failed else [*direct, *relays]:
+        routes = [*relays, *direct] if peer.node_id in self._direct_failed else [*direct, *relays]
+        for manager in routes:
             async with AsyncExitStack() as attempt:
                 try:
-                    async with asyncio.timeout(HANDSHAKE_S):
+                    # Another program may have the port, and never respond.
+                    async with asyncio.timeout(DIRECT_S if not manager and routes[-1] else HANDSHAKE_S):
                         link = await (self._relayed(manager, peer, attempt) if manager else self._direct(peer))
                         stream = await self._handshake(link, peer, attempt)
                 except (ShoalError, OSError) as error:

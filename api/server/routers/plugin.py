@@ -87,6 +87,8 @@ def routes(backend: PluginBackend) -> list[Route]:
         name, remote, auth = text(request, "name"), text(request, "remote"), auth_config(request)
         if _is_first(request):
             return reply(request, await backend.pull_first(name, auth))
+        if not remote:
+            raise InvalidArgument("remote: the plugin's reference is required")
         granted = await read_json(request, list[PluginPrivilege], optional=True)
         name = request[HEADERS]["Docker-Plugin-Name"] = backend.name_of(remote, name)  # the CLI goes on with this name
         return await streamed(request, backend, lambda report: backend.pull(remote, name, granted, auth, report))

@@ -110,12 +110,14 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     stalled = await _stalled_paths(client) if about is not None else []
     rotation = await _log_rotation(client) if about is not None else None
     tasks = await _background_tasks(client) if about is not None else None
+    pending = await _pending_settings(client) if about is not None else []
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
     return [
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),
+        *(warning("settings", text, "restart shoald as described, or undo the change") for text in pending),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
@@ -145,6 +147,12 @@ async def _background_tasks(client: swarmfacts.DaemonClient) -> BackgroundTasks 
     with suppress(Unavailable):  # a daemon before 0.3.0
         return await client.get("/debug/background-tasks", BackgroundTasks)
     return None
+
+
+async def _pending_settings(client: swarmfacts.DaemonClient) -> list[str]:
+    with suppress(Unavailable):  # a daemon before 0.3.0
+        return await client.get("/debug/pending-settings", list[str])
+    return []
 
 
 async def _log_rotation(client: swarmfacts.DaemonClient) -> LogRotation | None:

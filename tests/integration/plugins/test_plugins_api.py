@@ -181,7 +181,7 @@ def test_what_it_asks_for_is_granted_to_the_letter(api: Api) -> None:
     plugin = api.ok("GET", "/plugins/mine/json")
     assert (plugin["Name"], plugin["PluginReference"], plugin["Enabled"]) == ("mine:latest", FULL, False)
     assert pull(asked).status == 409
-    assert api("POST", "/plugins/pull", asked).status == 500
+    assert api("POST", "/plugins/pull", asked).status == 400
 
     first = api.at("1.24")("POST", "/plugins/pull", name=NAME)  # asks nobody, and tells
     assert (first.status, first.value) == (200, asked)

@@ -17,6 +17,7 @@ from ca import certificates
 from ca.identity import Identity
 from tests.unit.daemon.nodes import Node
 from tests.unit.manager.swarm import free_addr
+from worker.peers import channel
 from worker.peers.channel import PeerChannel
 
 CLOCK = SystemClock()
@@ -164,3 +165,15 @@ async def test_a_manager_relays_between_nodes_that_do_not_reach_each_other(tmp_p
         with pytest.raises(Forbidden, match="not for you"):
             async with manager.member.peers.connect(peer, "refuse") as stream:
                 await stream.receive(PeerHello)
+
+
+async def test_a_released_port_is_free_at_once_and_is_taken_back_later(monkeypatch):
+    monkeypatch.setattr(channel, "LISTEN_RETRY_S", 0.01)
+    port = int(free_addr().rpartition(":")[2])
+    server = PeerChannel(None, list, None, CLOCK, port)
+    async with asyncio.timeout(10), alongside(server.run("127.0.0.1")):
+        await server.listening.wait()
+        server.listening.clear()
+        server.release_port(port)
+        socket.create_server(("127.0.0.1", port)).close()
+        await server.listening.wait()

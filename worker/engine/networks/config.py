@@ -20,6 +20,8 @@ class NetworkConfig(msgspec.Struct, frozen=True):
     bridge: str = ""
     """Link of the predefined network `bridge`. Empty: a link that no other engine of the host uses. `none`: the network
     does not exist."""
+    owns_bridge: bool = False
+    """An address that `bridge` has already is not the user's choice: dockerd has left it."""
     remove_bridge: bool = False
     """Remove that link when the daemon ends, unless containers run on with it."""
     bip: str = ""

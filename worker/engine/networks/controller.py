@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
@@ -48,6 +49,8 @@ from worker.engine.networks.sandbox.restore import SandboxRestorer
 from worker.engine.networks.sandbox.store import SandboxStore
 from worker.engine.networks.service import NetworkService
 from worker.engine.networks.store import NetworkStore
+
+log = logging.getLogger(__name__)
 
 
 class NetworkController:
@@ -283,9 +286,25 @@ class NetworkController:
             found[network.name if network else ref] = views.at_rest(network, settings, names, ran=ran)
         return found
 
+    def pending_settings(self) -> list[str]:
+        """The settings of the default bridge that cannot change while containers use it."""
+        return self._predefined.pending
+
+    def share_ports(self, release: Callable[[int], None]) -> None:
+        """`release` is called before a TCP port is published, so that the daemon's own listener can give way."""
+        self._kernel.ports.release = release
+
     async def reconcile(self, running: Sequence[str]) -> None:
         """See `interfaces.Networks.reconcile`."""
         await self._restoring.reconcile(set(running))
+        if self._predefined.pending:  # the sandboxes that held them back may have been those of dead containers
+            await self._predefined.make()
+            await self._restoring.networks()
+        if pending := self._predefined.pending:
+            log.warning(
+                "settings wait for a start of the daemon without containers on the default bridge settings=%s",
+                ",".join(pending),
+            )
         await self._kernel.port_proxy.begin(self._published())
         await self._overlays.take_up()
         await self._mesh.refresh()

@@ -232,7 +232,7 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     netns: str = ""
     """Path; empty shares the host's."""
     netns_inode: int = 0
-    """Identifies the namespace until the machine restarts."""
+    """Identifies the namespace only while it lives."""
     owned: bool = True
     """False: the namespace belongs to another container, or to the host."""
     directory: str

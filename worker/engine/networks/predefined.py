@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
+from api.errors import InvalidArgument, ShoalError
 from api.types.network import OPTION_MTU, IPAMConfig
 from api.wire.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from base.ids import hex_id
@@ -37,20 +37,34 @@ class Predefined:
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
+        self.pending: list[str] = []
+        """The settings of the default bridge that wait because containers use it."""
 
     async def make(self) -> None:
-        """Make missing networks. Replace the default bridge if it no longer fits."""
+        """Make missing networks. Replace the default bridge if it no longer fits and no container uses it. Call this
+        before the links and rules are written."""
         for name, driver in (("host", "host"), ("none", "null")):
             if self._deps.catalog.named(name) is None:
                 await self._save(
                     NetworkRecord(id=hex_id(), name=name, driver=driver, created_ns=self._deps.clock.now_ns())
                 )
         known = self._deps.catalog.named("bridge")
-        if self._deps.config.bridge == NO_BRIDGE:
-            if known is not None and not self._used(known):
-                await self._give_up(known)
-                await self._deps.records.write(Delete(model.NETWORKS, known.id))
-        elif known is None or not await self._still_fits(known):
+        unwanted, self.pending = self._deps.config.bridge == NO_BRIDGE, []
+        if known is None:
+            if not unwanted:
+                await self._save(await self._default_bridge(None))
+            return
+        misfits = ["bridge"] if unwanted else await self._misfits(known)
+        if not misfits or self._used(known):
+            self.pending = misfits
+            if not self._options().items() <= known.options.items():
+                changed = replace(known, options={**known.options, **self._options()})
+                await self._deps.records.write(Put(model.NETWORKS, changed.id, changed))
+                self._deps.catalog.update(changed)
+        elif unwanted:
+            await self._give_up(known)
+            await self._deps.records.write(Delete(model.NETWORKS, known.id))
+        else:
             await self._save(await self._default_bridge(known))
 
     async def take_along(self) -> None:
@@ -76,28 +90,41 @@ class Predefined:
         """Where a link leads."""
         return [network for name, network in await self._deps.kernel.routes() if name == link]
 
-    async def _still_fits(self, known: NetworkRecord) -> bool:
-        """Whether the default bridge can stay. It always stays while containers use it. Otherwise it has to go if its
-        subnet collides with a route of the host, if another engine uses its link, or if the configuration has
-        changed."""
-        if self._used(known):
-            return True
+    async def _misfits(self, known: NetworkRecord) -> list[str]:
+        """The settings that the default bridge does not have, and can get only by being replaced. `bip` also stands for
+        a subnet that collides with a route of the host, and `bridge` for a link that another engine uses."""
         config = self._deps.config
-        if known.mtu != config.mtu or (known.icc, known.masquerade) != (config.icc, config.ip_masq):
-            return False
-        pool6 = await self._pool6(known.id, known.pool6)
-        if (known.ip_range, known.ipv6, known.pool6) != (config.fixed_cidr, pool6 is not None, pool6):
-            return False
-        if known.auxiliary.get(model.AUXILIARY_GATEWAY, "") != config.default_gateway:
-            return False
-        if not await self._has_its_link(known):
-            return False
+        try:
+            pool6 = await self._pool6(known.id, known.pool6)
+        except ShoalError:  # raised again when the bridge is replaced; until then its containers need the daemon
+            return ["ipv6"]
+        fits = {
+            "mtu": known.mtu == config.mtu,
+            "bip": await self._has_its_subnet(known),
+            "fixed-cidr": known.ip_range == config.fixed_cidr,
+            "ipv6": known.ipv6 == (pool6 is not None),
+            "bip6" if config.bip6 else "fixed-cidr-v6": known.ipv6 != (pool6 is not None) or known.pool6 == pool6,
+            "default-gateway": known.auxiliary.get(model.AUXILIARY_GATEWAY, "") == config.default_gateway,
+            "bridge": await self._has_its_link(known),
+        }
+        return [name for name, fit in fits.items() if not fit]
+
+    async def _has_its_subnet(self, known: NetworkRecord) -> bool:
         if own := await self._own_address():
             return f"{known.gateway}/{known.subnet.partition('/')[2]}" == str(own)
         mine = self._deps.catalog.subnets[known.id].network
         return not any(
             mine.overlaps(network) for link, network in await self._deps.kernel.routes() if link != known.bridge
         )
+
+    def _options(self) -> dict[str, str]:
+        """The options that can change while containers run."""
+        config = self._deps.config
+        return {
+            model.OPTION_ICC: str(config.icc).lower(),
+            model.OPTION_MASQUERADE: str(config.ip_masq).lower(),
+            model.OPTION_HOST_BINDING: config.ip,
+        }
 
     async def _has_its_link(self, known: NetworkRecord) -> bool:
         if self._deps.config.bridge:
@@ -121,7 +148,7 @@ class Predefined:
         addresses = await self._deps.kernel.addresses_of(bridge) if bridge else []
         found = [each for each in addresses if isinstance(each, family)]
         fitting = [each for each in found if fixed_cidr and ip_interface(fixed_cidr).ip in each.network]
-        return next(iter(fitting or found), None)
+        return next(iter(fitting if fixed_cidr and self._deps.config.owns_bridge else fitting or found), None)
 
     async def _free_name(self) -> str:
         """An unused name for a link."""
@@ -145,6 +172,8 @@ class Predefined:
             gateway = subnet[1]
         # raises if `fixed_cidr` is not part of the subnet
         checked = make_subnet(str(subnet), str(gateway), config.fixed_cidr)
+        if config.owns_bridge:
+            await self._deps.kernel.remove_addresses(link, but=IPv4Interface(f"{gateway}/{subnet.prefixlen}"))
         network_id = known.id if known else hex_id()
         pool6 = await self._pool6(network_id, known.pool6 if known else None)
         return NetworkRecord(
@@ -161,9 +190,7 @@ class Predefined:
             bridge=link,
             options={
                 model.OPTION_DEFAULT: "true",
-                model.OPTION_ICC: str(config.icc).lower(),
-                model.OPTION_MASQUERADE: str(config.ip_masq).lower(),
-                model.OPTION_HOST_BINDING: config.ip,
+                **self._options(),
                 model.OPTION_NAME: link,
                 OPTION_MTU: str(config.mtu),
             },
@@ -186,7 +213,7 @@ class Predefined:
         else:
             ipam = IPAMConfig(subnet=present.subnet if present else "", gateway=present.gateway if present else "")
         others = () if ipam.subnet else self._deps.catalog.subnets6.values()
-        pool = subnets.pool6(ipam, others, network_id, enabled=True)
+        pool = subnets.pool6(ipam, others, network_id, config.pools, enabled=True)
         assert pool is not None
         subnet = make_subnet6(pool.subnet, pool.gateway)
         way_out = _way_out("default-gateway-v6", model.AUXILIARY_GATEWAY6, config.default_gateway_v6, subnet)

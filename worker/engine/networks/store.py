@@ -46,6 +46,11 @@ class NetworkStore:
             pool = record.pool6
             self.subnets6[record.id] = make_subnet6(pool.subnet, pool.gateway, pool.ip_range, pool.auxiliary)
 
+    def update(self, record: NetworkRecord) -> None:
+        """Replace the record of a network whose subnets stay, with their allocated addresses."""
+        self.edition += 1
+        self.networks[record.id] = record
+
     def drop(self, network_id: str) -> None:
         self.edition += 1
         self.networks.pop(network_id, None)
@@ -138,7 +143,7 @@ class NetworkStore:
         else:
             subnet = subnets.subnet4(config, self.subnets.values(), self.taken(routes), pools)
         ipv6 = bool(body.enable_ipv6)
-        pool = subnets.pool6(config6, self.subnets6.values(), network_id, enabled=ipv6)
+        pool = subnets.pool6(config6, self.subnets6.values(), network_id, pools, enabled=ipv6)
         if name := options.get(model.OPTION_NAME, ""):  # dockerd hears of an impossible name from the kernel
             quote.check_link_name("invalid bridge name", name)
         return NetworkRecord(

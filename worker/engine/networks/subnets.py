@@ -7,7 +7,16 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported
 from api.types.network import IPAM, IPAMConfig
-from api.wire.ipam import AddressPools, Subnet, choose_local, choose_subnet, make_subnet, make_subnet6, parse_network
+from api.wire.ipam import (
+    AddressPools,
+    Subnet,
+    choose_local,
+    choose_subnet,
+    choose_subnet6,
+    make_subnet,
+    make_subnet6,
+    parse_network,
+)
 from worker.engine.networks.model import PoolRecord
 
 
@@ -64,16 +73,18 @@ def subnet4(
 
 
 def pool6(
-    config: IPAMConfig, own: Collection[Subnet[IPv6Address]], network_id: str, *, enabled: bool
+    config: IPAMConfig, own: Collection[Subnet[IPv6Address]], network_id: str, pools: AddressPools, *, enabled: bool
 ) -> PoolRecord | None:
-    """The requested IPv6 subnet, or unique local addresses derived from the network's id; None for a network without
-    IPv6. A subnet that is given without enabling IPv6 is stored unchecked, for display only. Raises InvalidArgument,
-    Forbidden."""
+    """The requested IPv6 subnet, or one of the pools, or else unique local addresses derived from the network's id;
+    None for a network without IPv6. A subnet that is given without enabling IPv6 is stored unchecked, for display
+    only. Raises InvalidArgument, Forbidden, Unavailable."""
     if not config.subnet:
         if not enabled:
             return None
         taken = [IPv6Network(str(subnet.network)) for subnet in own]
-        config = IPAMConfig(subnet=str(choose_local(network_id, taken)))
+        config = IPAMConfig(
+            subnet=str(choose_subnet6(pools, taken) if pools.bases6 else choose_local(network_id, taken))
+        )
     subnet = make_subnet6(config.subnet, config.gateway, config.ip_range, auxiliary(config))
     if enabled and any(subnet.network.overlaps(other.network) for other in own):
         raise _overlap()

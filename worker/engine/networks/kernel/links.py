@@ -12,6 +12,7 @@ import errno
 import os
 import socket
 from collections.abc import Iterable
+from ipaddress import IPv4Interface
 from pathlib import Path
 from typing import BinaryIO
 
@@ -72,6 +73,13 @@ class Links:
             links6.open_bridge(self._route, index, plan.name, plan.address6)
             if plan.filtered:
                 sysctl("bridge/bridge-nf-call-ip6tables", "1")
+
+    def remove_addresses(self, name: str, but: IPv4Interface) -> None:
+        """Remove a link's other IPv4 addresses, if the link exists."""
+        if (index := index_of(name)) is not None:
+            for address in reversed(self._route.subnets(index)):  # secondary addresses go with their primary
+                if isinstance(address, IPv4Interface) and address != but:
+                    self._route.remove_address(index, address)
 
     def owner(self, name: str) -> str:
         """The owner stored on a link; empty for a missing link and for a link without an owner."""

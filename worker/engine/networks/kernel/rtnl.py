@@ -20,7 +20,7 @@ import msgspec
 
 from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
 
-_NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR, _GETADDR = 16, 17, 18, 19, 20, 22
+_NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR, _DELADDR, _GETADDR = 16, 17, 18, 19, 20, 21, 22
 _NEWROUTE, _DELROUTE, _NEWNEIGH, _DELNEIGH, _GETNEIGH = 24, 25, 28, 29, 30
 _ERROR, _DONE = 2, 3
 _DUMP = 0x300
@@ -369,6 +369,10 @@ class RouteSocket:
             + attribute(_IFA_BROADCAST, interface.network.broadcast_address.packed)
         )
         self._request(_NEWADDR, _CREATE | _EXCLUSIVE, body, f"add address {interface}")
+
+    def remove_address(self, index: int, address: ipaddress.IPv4Interface) -> None:
+        body = struct.pack("=BBBBi", socket.AF_INET, address.network.prefixlen, 0, _SCOPE_UNIVERSE, index)
+        self._request(_DELADDR, 0, body + attribute(_IFA_LOCAL, address.ip.packed), f"remove address {address}")
 
     def add_address6(self, index: int, address: str, prefix_len: int) -> None:
         """Add an IPv6 address without duplicate address detection, so that it can be used at once. Idempotent."""

@@ -12,7 +12,7 @@ import ipaddress
 import os
 import re
 import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -155,6 +155,8 @@ class HostPorts:
         """(protocol, port) to the sockets by host address."""
         self._last: dict[str, int] = {}
         """By protocol, the last port that was chosen here: the next one is higher, as with dockerd."""
+        self.release: Callable[[int], None] = lambda port: None
+        """Frees a TCP port if the daemon itself uses it and can do without."""
 
     def take(self, requested: PortRequest) -> int:
         """Reserve a port for the request. Raises PortInUse with Docker's text; nothing is kept then."""
@@ -214,6 +216,8 @@ class HostPorts:
         return self._held.get((protocol, port), {}).get(host_ip)
 
     def _hold(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> None:
+        if protocol == "tcp":
+            self.release(port)
         family = socket.AF_INET6 if ":" in host_ip else socket.AF_INET
         held = socket.socket(family, _TYPES[protocol] | socket.SOCK_CLOEXEC, _SCTP if protocol == "sctp" else 0)
         try:

@@ -131,6 +131,9 @@ class SandboxKernel:
         ours = [record.parent if record.parent_made else record.bridge for record in records]
         await self._run(Links.remove_all, list(filter(None, ours)))
 
+    async def remove_addresses(self, name: str, *, but: IPv4Interface) -> None:
+        await self._run(Links.remove_addresses, name, but)
+
     async def remove_link(self, name: str) -> None:
         await self._run(Links.remove, name)
 
@@ -268,10 +271,16 @@ class SandboxKernel:
         except OSError as error:  # no connection tracking, no flows
             log.warning("flows not forgotten addresses=%s error=%s", reached, error)
 
-    async def namespace_of(self, record: SandboxRecord) -> bool:
-        """Whether a running container's namespace is under the recorded path. A mount from the last daemon's mount
-        namespace is not visible here: then the namespace is found again by the inode."""
-        return await self._pool.run(_find_again, Path(record.netns), record.netns_inode)
+    async def namespace_of(self, record: SandboxRecord, *, running: bool = False) -> bool:
+        """Whether a sandbox's namespace is under the recorded path. A mount from the last daemon's mount namespace is
+        not visible here: then the namespace is found again by the inode.
+
+        The kernel reuses the inode of a namespace that has ended, also within one boot. So the inode counts only with
+        proof that the namespace lives: its container is `running`, or the host's end of one of its veth pairs exists.
+        """
+        ends = [made.link for made in record.endpoints if made.link and not made.overlay]
+        lives = running or any([await self.link_exists(name) for name in ends])
+        return await self._pool.run(_find_again, Path(record.netns), record.netns_inode if lives else 0)
 
     async def sweep(self, directory: Path, known: set[str]) -> None:
         """Remove namespace files that no record names."""
@@ -303,7 +312,7 @@ def _has_link(path: Path, name: str) -> bool:
 def _find_again(path: Path, inode: int) -> bool:
     if netns.is_namespace(path):
         return True
-    pid = netns.find_process(inode)
+    pid = netns.find_process(inode) if inode else None
     if pid is None:
         return False
     netns.keep(pid, path)

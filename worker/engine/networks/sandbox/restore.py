@@ -90,7 +90,7 @@ class SandboxRestorer:
         """Take up the sandbox of a container that ran on without a daemon: only the DNS server has to be started again.
         An endpoint without a link was being made or removed when the daemon ended. Nobody has seen the endpoint yet, so
         the endpoint is removed."""
-        if not await self._deps.kernel.namespace_of(record):
+        if not await self._deps.kernel.namespace_of(record, running=True):
             log.warning("the network namespace no longer exists container=%s", record.container_id)
             return
         there = [made for made in record.endpoints if await self._deps.kernel.endpoint_exists(record, made)]
