@@ -22,6 +22,7 @@ NEWER_HTTP_TOOLS = TOOLS / "newer-http/launchers"
 """haproxy of Debian 13."""
 NEWER_RSYNC = TOOLS / "newer-rsync/launchers"
 """rsync of Debian 13."""
+XFS_TOOLS = TOOLS / "xfs/launchers"
 VENV_BIN = Path(sys.prefix) / "bin"
 
 # Unix socket paths stay under 108 bytes: keep these short.

@@ -159,6 +159,7 @@ class BackUpVolumes(Operation, frozen=True, kw_only=True):
     ref: str
     slot: int = 0
     """0: all slots."""
+    new_repository: bool = False
 
 
 class GetMembers(Operation, frozen=True, kw_only=True):

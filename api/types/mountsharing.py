@@ -28,6 +28,12 @@ def is_local_volume(mount: Mount) -> bool:
     return driver.name in ("", "local") and not remote
 
 
+def is_system_path(source: str) -> bool:
+    """Whether a bind mount gives access to a socket or to the kernel, and so has no data to keep."""
+    path = f"{posixpath.normpath(source)}/"
+    return path.startswith(("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")) or path.endswith(".sock/")
+
+
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
     """The names of the local volumes that a slot's tasks write to, one task after the other."""
     names = (

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from api.types.base import Record
 from api.types.genericresource import GenericResource
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
+from api.types.volumeidentity import VolumeIdentity
 
 MISPLACED: Final = "assigned node no longer meets constraints"
 """The error of a task that was stopped because its node has changed."""
@@ -245,6 +246,22 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     error: str = ""
     """Why the last backup failed."""
     failed_at: int = 0
+    copied_at: int = 0
+    """When the run became ready for its turn at the repository; 0: not yet."""
+    waiting: str = ""
+    """For a lock in the repository."""
+    notice: str = ""
+    """A warning about the last snapshot."""
+    repository: str = ""
+    """The location of the last snapshot."""
+    repository_id: str = ""
+    new_repository: bool = False
+    """A user has allowed this run to use another repository at that location."""
+    checking: bool = False
+    """The run checks the repository, and makes no snapshot."""
+    checked_at: int = 0
+    """When the last check ended."""
+    check_error: str = ""
 
 
 class SlotStatus(Record, frozen=True, kw_only=True):
@@ -375,6 +392,8 @@ class Task(Record, frozen=True, kw_only=True):
     """When the first of them ended, ns."""
     home: str = ""
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
+    volumes: dict[str, VolumeIdentity] = {}
+    """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""

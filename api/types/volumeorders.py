@@ -9,6 +9,7 @@ from __future__ import annotations
 from api.types.base import Record
 from api.types.objects import Task
 from api.types.peers import PeerAddress
+from api.types.volumeidentity import Claim, Inventory, VolumeIdentity
 from api.types.volumesets import Phase, Progress, TransferKind
 
 
@@ -24,6 +25,7 @@ class ServeOrder(Record, frozen=True, kw_only=True):
     """The tasks have stopped, and no container may mount the volumes."""
     interval_ns: int = 0
     """Of the standby."""
+    identities: dict[str, VolumeIdentity] = {}
 
 
 class TransferOrder(Record, frozen=True, kw_only=True):
@@ -39,6 +41,9 @@ class TransferOrder(Record, frozen=True, kw_only=True):
     restored: dict[str, str] = {}
     images: list[Task] = []
     """Tasks with nothing but an image to get before the real ones stop, and its registry credentials."""
+    adopts: bool = False
+    binds: list[str] = []
+    """Paths that the tasks need on the target."""
 
 
 class StandbyOrder(Record, frozen=True, kw_only=True):
@@ -62,6 +67,15 @@ class SetAsideOrder(Record, frozen=True, kw_only=True):
     """Also remove the renamed volumes."""
     standby_of: str = ""
     """Remove the standby copy of this set instead."""
+
+
+class ClaimOrder(Record, frozen=True, kw_only=True):
+    """To the node with the current copy: report these volumes, and store the claim in those with these identities."""
+
+    claim: Claim
+    volumes: list[str]
+    identities: dict[str, VolumeIdentity] = {}
+    version: str = ""
 
 
 class Repository(Record, frozen=True, kw_only=True):
@@ -88,6 +102,19 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     container_id: str = ""
     """Where the command runs; empty if no task runs."""
     max_freeze_ns: int = 0
+    identities: dict[str, VolumeIdentity] = {}
+    binds: dict[str, str] = {}
+    """By their name in the snapshot, host directories to include."""
+    repository_id: str = ""
+    """The repository must have this ID."""
+    repository_exists: bool = False
+    """It must not be created, although its ID is not known."""
+    new_repository: bool = False
+    """Accept or create whatever repository is at the location."""
+    wait: bool = False
+    """Make the local copy and report that, but do not use the repository yet."""
+    check: str = ""
+    """Make no snapshot: check the repository, and restore this snapshot as a trial."""
 
 
 class VolumeOrders(Record, frozen=True, kw_only=True):
@@ -98,6 +125,11 @@ class VolumeOrders(Record, frozen=True, kw_only=True):
     backups: list[BackupOrder] = []
     unused: dict[str, list[str]] = {}
     """By set ID: volumes whose services were removed. The node reports when they are gone too."""
+    claims: list[ClaimOrder] = []
+    released: list[str] = []
+    """Volumes whose claims have ended."""
+    inventory_id: str = ""
+    """Each leader has another one, and wants a report of the node's inventory under it."""
 
 
 class VolumeReport(Record, frozen=True, kw_only=True):
@@ -117,6 +149,16 @@ class VolumeReport(Record, frozen=True, kw_only=True):
     taken_at: int = 0
     freeze_ns: int = 0
     snapshot: str = ""
+    repository_id: str = ""
+    identities: dict[str, VolumeIdentity] = {}
+    """Of the volumes that a transfer has installed."""
+    inventory: Inventory | None = None
+    notice: str = ""
+    """A warning about work that has succeeded."""
+    waiting: str | None = None
+    """What a backup waits for; empty once it goes on."""
+    checked: bool = False
+    """Checksums confirm the standby copy."""
 
 
 class VolumeReported(Record, frozen=True, kw_only=True):
@@ -124,7 +166,7 @@ class VolumeReported(Record, frozen=True, kw_only=True):
 
 
 class TransferRequest(Record, frozen=True, kw_only=True):
-    """A user's request for a move, a failover or the last step of a restore."""
+    """A user's request for a move, a failover an adoption, or the last step of a restore."""
 
     kind: TransferKind
     service: str
@@ -133,3 +175,4 @@ class TransferRequest(Record, frozen=True, kw_only=True):
     node: str = ""
     force: bool = False
     restored: dict[str, str] = {}
+    adopts: bool = False

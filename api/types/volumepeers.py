@@ -66,6 +66,16 @@ class Snapshot(Record, frozen=True, kw_only=True):
     name: str
     time: int
     volumes: list[str]
+    owner: str = ""
+    """The swarm's ID, or `manual`."""
+    node: str = ""
+    """The host that made it. This and the following fields are unknown for snapshots of release 0.2.0."""
+    data: str = ""
+    """Equal for snapshots of the same volumes, and different once another volume has taken a name."""
+    files: int = -1
+    size: int = -1
+    digests: dict[str, str] = {}
+    """By volume, the checksum of the paths and the content of its regular files."""
 
 
 class RestoreOrder(Record, frozen=True, kw_only=True):
@@ -90,3 +100,4 @@ class QueryResult(Record, frozen=True, kw_only=True):
     snapshots: list[Snapshot] = []
     freeze_ns: int = 0
     set_aside: list[str] = []
+    notice: str = ""

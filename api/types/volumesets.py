@@ -1,4 +1,4 @@
-"""Local volumes that the swarm manages (`shoal.volumes=move`): their state in the managers' store.
+"""Local volumes that the swarm manages (`shoal.volumes`, `shoal.backup`): their state in the managers' store.
 
 Times are nanoseconds since the epoch. docs/design/volumes.md describes the protocol.
 """
@@ -9,13 +9,8 @@ import enum
 
 from api.types.base import Record
 from api.types.objects import Meta
-
-
-class Member(Record, frozen=True, kw_only=True):
-    """A slot of a service. By name, so a service that is removed and created again finds its data."""
-
-    service: str
-    slot: int
+from api.types.volumeidentity import Member as Member
+from api.types.volumeidentity import VolumeIdentity
 
 
 class TransferKind(enum.StrEnum):
@@ -59,6 +54,8 @@ class Transfer(Record, frozen=True, kw_only=True):
     progress: Progress = Progress()
     waiting: str = ""
     """Why the transfer does not go on."""
+    adopts: bool = False
+    """For a restore: the target's volumes that have the original names are part of the new current copy."""
 
 
 class Outcome(Record, frozen=True, kw_only=True):
@@ -85,6 +82,10 @@ class Standby(Record, frozen=True, kw_only=True):
     """When `target` was chosen."""
     progress: Progress = Progress()
     error: str = ""
+    unwanted_since: int = 0
+    """When the label was removed. The copy stays until the current copy's node has confirmed its volumes."""
+    unchecked: bool = False
+    """Release 0.2.0 took part in making the copy, so no checksums confirm it."""
 
 
 class OldCopyKind(enum.StrEnum):
@@ -112,6 +113,13 @@ class OldCopy(Record, frozen=True, kw_only=True):
     error: str = ""
 
 
+class OtherCopy(Record, frozen=True, kw_only=True):
+    """A volume with earlier or other data of a set's slots. Only a user removes it."""
+
+    node_id: str
+    name: str
+
+
 class VolumeSet(Record, frozen=True, kw_only=True):
     """Volumes that are on one node and move together: those of one slot, or of several slots that share a volume."""
 
@@ -130,3 +138,22 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     """Why the volumes have to move and cannot."""
     standby: Standby | None = None
     old_copies: list[OldCopy] = []
+    since: int = 0
+    """When the set was made, or the epoch that a node's claim has shown."""
+    stays: bool = False
+    """No member has `shoal.volumes=move`."""
+    identities: dict[str, VolumeIdentity] = {}
+    """By name, the volumes of the current copy, once its node has reported them."""
+    missing: dict[str, str] = {}
+    """By name, what is wrong with a volume of the current copy (`api.types.volumeidentity.mismatch`)."""
+    other_copies: list[OtherCopy] = []
+    other_mounts: dict[str, str] = {}
+    """As `KnownVolume.other_mounts`."""
+    notice: str = ""
+    """The last event that users should hear of, although nothing has failed."""
+    notice_at: int = 0
+
+    @property
+    def epoch(self) -> int:
+        """Grows with each change of the current copy."""
+        return max(self.generation, self.since)

@@ -26,6 +26,7 @@ class TransferView(Api, kw_only=True):
     """For a failover: writes after this time are not in the standby copy."""
     old_copies: list[str] = []
     """The names that the replaced volumes get on the source."""
+    warning: str = ""
 
 
 class BackupView(Api, kw_only=True):
@@ -35,6 +36,14 @@ class BackupView(Api, kw_only=True):
     error: str = ""
     running: bool = False
     progress: CopyProgress | None = None
+    waiting: str = ""
+    """What a running backup waits for."""
+    warning: str = ""
+    """About the last snapshot."""
+    checking: bool = False
+    checked: str = ""
+    """When the last check of the repository ended."""
+    check_error: str = ""
 
 
 class StandbyView(Api, kw_only=True):
@@ -72,6 +81,8 @@ class TransferBody(Api, kw_only=True):
     node: str = ""
     force: bool = False
     dry_run: bool = False
+    copies: list[str] = []
+    """For an adoption: volumes on the node that take the place of the service's own, as `COPY` or `VOLUME=COPY`."""
 
 
 class BackupBody(Api, kw_only=True):
@@ -90,6 +101,7 @@ class BackupBody(Api, kw_only=True):
     target: str = ""
     """The name of the one restored volume."""
     replace: bool = False
+    new_repository: bool = False
 
 
 class SnapshotView(Api, kw_only=True):
@@ -97,6 +109,13 @@ class SnapshotView(Api, kw_only=True):
     name: str
     time: str
     volumes: list[str]
+    owner: str = ""
+    """`this swarm`, `swarm ID`, or `manual`."""
+    node: str = ""
+    size: int = -1
+    """Bytes; -1 if unknown."""
+    files: int = -1
+    warning: str = ""
 
 
 class Restored(Api, kw_only=True):

@@ -46,6 +46,12 @@ def check_location(text: str) -> None:
         )
 
 
+def refuse_password(location: str) -> None:
+    """Raises InvalidArgument for a password in an S3 location, where everybody can read it and restic ignores it."""
+    if re.match(r"s3:https?://[^/]*@", location):
+        raise InvalidArgument("the repository's location has a user or password. Put them into the credentials")
+
+
 def ssh_destination(location: str) -> tuple[str, int] | None:
     """`user@host` and the port of an SFTP repository."""
     if (match := _SFTP_URL.fullmatch(location)) is not None:
@@ -74,6 +80,25 @@ def parse_credentials(content: bytes) -> Credentials:
         text = decoded(content).replace("\r\n", "\n")
     except ValueError:
         raise InvalidArgument("the backup credentials are not UTF-8 text") from None
+    try:
+        return _parse(text.replace("\r", "\n"))
+    except InvalidArgument:
+        if (earlier := earlier_reading(content)) is None:
+            raise
+        return earlier
+
+
+def earlier_reading(content: bytes) -> Credentials | None:
+    """Release 0.2.0 took a CR for a character of the value, so a repository's password may have the following lines.
+    None if that makes no difference."""
+    try:
+        text = decoded(content).replace("\r\n", "\n")
+        return _parse(text) if "\r" in text.strip() else None
+    except (ValueError, InvalidArgument):
+        return None
+
+
+def _parse(text: str) -> Credentials:
     blocks = [(match[1], f"{match[0]}\n") for match in _PEM.finditer(text)]
     variables, hosts = {}, []
     for number, line in enumerate(_PEM.sub(lambda match: "\n" * match[0].count("\n"), text).split("\n"), 1):

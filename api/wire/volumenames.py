@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from datetime import UTC, datetime
 
 from base.clock import NS
@@ -19,3 +20,13 @@ def with_suffix(name: str, suffix: str) -> str:
 def old_copy_name(name: str, time_ns: int, kind: str = "old") -> str:
     """`data.old-20260131T120000Z`."""
     return with_suffix(name, f"{kind}-{datetime.fromtimestamp(time_ns // NS, UTC):%Y%m%dT%H%M%SZ}")
+
+
+def bind_name(target: str) -> str:
+    """A bind mount's name in snapshots, by its path in the container: `bind-var-www-1a2b3c4d` for /var/www."""
+    readable = re.sub(r"[^A-Za-z0-9]+", "-", target).strip("-")[:100]
+    return f"bind-{readable}-{hashlib.sha256(target.encode()).hexdigest()[:8]}"
+
+
+def is_bind_name(name: str) -> bool:
+    return re.fullmatch(r"bind-[A-Za-z0-9-]*-[0-9a-f]{8}", name) is not None

@@ -55,10 +55,18 @@ def _parser() -> argparse.ArgumentParser:
     ls.add_argument("--json", action="store_true", help="print JSON")
     move = command("move", _move, "move a service's volumes to another node, with its task")
     failover = command("failover", _failover, "start a service from its standby copy")
-    for each in (move, failover):
+    adopt = command("adopt", _adopt, "make the volumes on a node the data of a service")
+    for each in (move, failover, adopt):
         each.add_argument("service", help="name or ID")
         each.add_argument("--dry-run", action="store_true", help="only show what would happen")
     move.add_argument("node", nargs="?", default="", help="the target; by default the best node")
+    adopt.add_argument("node", help="the node that has the data")
+    adopt.add_argument(
+        "--copy",
+        action="append",
+        metavar="[VOLUME=]COPY",
+        help="use a volume with another name, such as data.old-TIME; can be repeated",
+    )
     failover.add_argument("--force", action="store_true", help="also if the node with the current copy is up")
     backup = command("backup", _backup, "make a backup now")
     backups = command("backups", _backups, "list the backups in a repository")
@@ -70,17 +78,20 @@ def _parser() -> argparse.ArgumentParser:
         each.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
         each.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
         each.add_argument("--node", default="", help="the node to use; by default the node with the service's volumes")
-        each.set_defaults(volume=[], keep="", snapshot="", to="", replace=False)
+        each.set_defaults(volume=[], keep="", snapshot="", to="", replace=False, new_repository=False)
     for each in (backup, restore):
         each.add_argument("--volume", action="append", help="only this volume; can be repeated")
     backup.add_argument("--keep", default="", help="with --repository: a retention rule such as daily=7,weekly=4")
+    backup.add_argument(
+        "--new-repository", action="store_true", help="accept that the repository is missing, or is another one"
+    )
     backups.add_argument("--json", action="store_true", help="print JSON")
     restore.add_argument("--snapshot", default="", metavar="ID", help="by default the newest")
     restore.add_argument("--to", default="", metavar="VOLUME", help="the name of the new volume")
     restore.add_argument(
         "--replace", action="store_true", help="use the original names, and set existing volumes aside"
     )
-    for each in (move, failover, backup, backups, restore):
+    for each in (move, failover, adopt, backup, backups, restore):
         each.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
     for each in (move, failover, backup):
         each.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
@@ -116,6 +127,11 @@ class _Progress:
         self._last = line
 
 
+def _warn(*warnings: str) -> None:
+    for warning in filter(None, warnings):
+        sys.stderr.write(f"warning: {printable(warning)}\n")
+
+
 def _json(value: object) -> str:
     return msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
 
@@ -124,8 +140,7 @@ def _ls(given: argparse.Namespace) -> str:
     found = _call(given, f"?size=1&service={quote(given.service, safe='', errors='replace')}", SwarmVolumes)
     if given.json:
         return _json(found)
-    for warning in found.warnings:
-        sys.stderr.write(f"warning: {printable(warning)}\n")
+    _warn(*found.warnings)
     return text.volume_table(found.volumes, time.time_ns())
 
 
@@ -151,6 +166,19 @@ def _failover(given: argparse.Namespace) -> str:
     return (
         f"{given.service} starts on {started.target}. {started.source} keeps its data as "
         f"{', '.join(started.old_copies)} until you remove it"
+    )
+
+
+def _adopt(given: argparse.Namespace) -> str:
+    body = TransferBody(
+        service=given.service, slot=given.slot, node=given.node, copies=given.copy or [], dry_run=given.dry_run
+    )
+    started = _call(given, "/adopt", TransferView, body)
+    if not given.dry_run:
+        _follow(given, started)
+    return (
+        f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
+        f"{started.target}. Any replaced data is kept; shoald volume ls lists it"
     )
 
 
@@ -183,11 +211,13 @@ def _backup_body(given: argparse.Namespace) -> BackupBody:
         snapshot=given.snapshot,
         target=given.to,
         replace=given.replace,
+        new_repository=given.new_repository,
     )
 
 
 def _backup(given: argparse.Namespace) -> str:
     if made := _call(given, "/backup", list[SnapshotView], _backup_body(given)):
+        _warn(made[0].warning)
         return f"made snapshot {made[0].id} of {', '.join(made[0].volumes)}"
     if given.detach:
         return "the backup has started; shoald volume ls shows the progress"
@@ -205,6 +235,7 @@ def _backup(given: argparse.Namespace) -> str:
         )
     if errors := [f"the backup of {slot} failed: {each.error}" for slot, each in backups.items() if each.error]:
         raise Unavailable(printable("; ".join(errors)))
+    _warn(*(each.warning for each in backups.values()))
     return "\n".join(
         f"made snapshot {each.snapshot} of {slot}; it was frozen for {each.freeze_seconds:.2f} s"
         for slot, each in backups.items()
@@ -224,8 +255,7 @@ def _restore(given: argparse.Namespace) -> str:
     restored = _call(given, "/restore", Restored, _backup_body(given))
     if restored.transfer is not None:
         _follow(given, restored.transfer)
-    snapshot = f"snapshot {restored.snapshot.id} of {text.moment(restored.snapshot.time)}"
-    line = f"restored {snapshot} on {restored.node} as {', '.join(restored.volumes)}"
+    line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.set_aside:
         return f"{line}. The replaced data is kept as {', '.join(restored.set_aside)}"
     return f"{line}. Any replaced data is kept; shoald volume ls lists it" if given.replace else line

@@ -57,6 +57,10 @@ def _status(volume: SwarmVolume) -> str:
     notes = [volume.status, transfer(volume.transfer) if volume.transfer is not None else ""]
     if (backup := volume.backup) is not None:
         notes.append(running_backup(backup) if backup.running else backup.error and f"backup failed: {backup.error}")
+        notes += [
+            "checking the backups" * backup.checking,
+            backup.check_error and f"check failed: {backup.check_error}",
+        ]
     if (standby := volume.standby) is not None:
         copying = f"refreshing the standby{_share(standby.progress)}" if standby.progress is not None else ""
         notes.append(f"standby failed: {standby.error}" if standby.error else copying)
@@ -69,6 +73,8 @@ def _share(progress: CopyProgress | None) -> str:
 
 def running_backup(backup: BackupView) -> str:
     progress = backup.progress
+    if backup.waiting:
+        return f"backing up, waiting: {backup.waiting}"
     if progress is not None and progress.copied_bytes >= progress.total_bytes:
         return f"backing up, writing {human_size(progress.total_bytes)} to the repository"
     return f"backing up{_share(progress)}"
@@ -84,9 +90,24 @@ def transfer(view: TransferView) -> str:
 def loss(view: TransferView, now: int) -> str:
     return (
         f"The standby copy is from {moment(view.lost_since)}: writes of the last {age(view.lost_since, now)} are lost."
-    )
+    ) + (f" Warning: {view.warning}." if view.warning else "")
+
+
+def owner(snapshot: SnapshotView) -> str:
+    return f"{snapshot.owner} on {snapshot.node}" if snapshot.owner == "manual" and snapshot.node else snapshot.owner
+
+
+def snapshot(view: SnapshotView) -> str:
+    facts = [owner(view), *([f"{view.files} files", human_size(view.size)] if view.size >= 0 else [])]
+    return printable(f"snapshot {view.id} of {moment(view.time)} ({', '.join(filter(None, facts))})")
 
 
 def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:
-    rows = [(each.id, moment(each.time), each.name, ",".join(each.volumes)) for each in snapshots]
-    return table([("SNAPSHOT", "TIME", "NAME", "VOLUMES"), *rows])
+    rows = [
+        (
+            *(each.id, moment(each.time), each.name, ",".join(each.volumes), owner(each)),
+            *((human_size(each.size), str(each.files)) if each.size >= 0 else ("", "")),
+        )
+        for each in snapshots
+    ]
+    return table([("SNAPSHOT", "TIME", "NAME", "VOLUMES", "OWNER", "SIZE", "FILES"), *rows])

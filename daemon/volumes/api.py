@@ -7,7 +7,10 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
+from api.types.levels import IDENTITY_LEVEL
 from api.types.objects import Node, Service
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
 from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
@@ -22,24 +25,26 @@ from api.types.volumeviews import (
     TransferView,
 )
 from api.wire import backups as settings
-from api.wire.volumenames import old_copy_name
+from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
 from daemon.swarm.node import SwarmMember
-from daemon.volumes import listing
+from daemon.volumes import adoption, listing
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
-from manager.labels.volumelabels import MAX_FREEZE, duration_of
+from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
 from manager.spec.peers import address_of, has_peer_channel
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.membership import node_name
+from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready
 from worker.engine.volumes.options import check_name
 from worker.volumes.node import SIZES_S, NodeVolumes
 
 LIST_S = SIZES_S + 10.0
 LISTS_AT_ONCE = 16
+MANUAL = "manual"
 
 
 class VolumeApi:
@@ -113,6 +118,19 @@ class VolumeApi:
     async def failover(self, body: TransferBody) -> TransferView:
         return await self._start(_request(TransferKind.FAILOVER, body), dry_run=body.dry_run)
 
+    async def adopt(self, body: TransferBody) -> TransferView:
+        request, manager = _request(TransferKind.RESTORE, body), self._manager()
+        manager.control.require_level(IDENTITY_LEVEL, "the adoption of volumes")
+        if not body.node:
+            raise InvalidArgument("name the node that has the data: shoald volume ls lists the copies")
+        view = await manager.current_view()
+        service, node = find_service(view, body.service), find_node(view, body.node)
+        slot = chosen_slot(service, service.slots or [1], body.slot)
+        present = (await self._ask(view, node.id, Query())).volumes
+        restored = adoption.replacements(volume_names(service, slot), body.copies, present, node_name(view, node.id))
+        request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
+        return await self._start(request, dry_run=body.dry_run)
+
     async def _start(self, request: TransferRequest, *, dry_run: bool) -> TransferView:
         manager = self._manager()
         manager.control.require_level(3, f"a {request.kind.value} of volumes")
@@ -129,28 +147,33 @@ class VolumeApi:
     async def back_up(self, body: BackupBody) -> list[SnapshotView]:
         """A service's backup goes on in the background, and the list is empty."""
         if not body.volumes and not body.repository:
-            await self._manager().execute(ops.BackUpVolumes(ref=_required_name(body), slot=body.slot))
+            if body.new_repository:
+                self._manager().control.require_level(IDENTITY_LEVEL, "--new-repository")
+            operation = ops.BackUpVolumes(ref=_required_name(body), slot=body.slot, new_repository=body.new_repository)
+            await self._manager().execute(operation)
             return []
         if not body.volumes or not body.repository:
             raise InvalidArgument("a backup that does not follow a service's labels needs --volume and --repository")
         for name in (_required_name(body), *body.volumes):
             check_name(name)
+        settings.refuse_password(body.repository)
         view = await self._view()
         order = BackupOrder(
             id=swarm_id(),
             name=body.name,
             volumes=sorted(set(body.volumes)),
             repository=_repository(view, body),
-            owner="manual",
+            owner=MANUAL,
             keep=settings.parse_retention(body.keep),
             max_freeze_ns=duration_of({}, MAX_FREEZE),
+            new_repository=body.new_repository,
         )
         result = await self._ask(view, self._chosen_node(view, body), Query(backup=order))
-        return [_shown(each) for each in result.snapshots]
+        return [_shown(view, replace(each, owner=MANUAL), result.notice) for each in result.snapshots]
 
     async def snapshots(self, body: BackupBody) -> list[SnapshotView]:
         view = await self._view()
-        return [_shown(each) for each in await self._snapshots(view, self._chosen_node(view, body), body)]
+        return [_shown(view, each) for each in await self._snapshots(view, self._chosen_node(view, body), body)]
 
     async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
         found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
@@ -172,22 +195,24 @@ class VolumeApi:
         _required_name(body)
         view = await self._view()
         node_id = self._chosen_node(view, body)
-        snapshot = _chosen_snapshot(await self._snapshots(view, node_id, body), body)
+        node = node_name(view, node_id) if view is not None else socket.gethostname()
+        snapshot = _chosen_snapshot(await self._snapshots(view, node_id, body), body, _swarm_id(view), node)
         names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body)
-        by_leader = body.replace and view is not None and bool(slot)
+        replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
+        by_leader = bool(replaced) and view is not None and bool(slot)
         if body.replace and view is not None and not by_leader:
             _require_unmanaged(view, node_id, names)
         request = TransferRequest(
-            kind=TransferKind.RESTORE, service=body.name, slot=slot or 0, node=node_id, restored=names
+            kind=TransferKind.RESTORE, service=body.name, slot=slot or 0, node=node_id, restored=replaced
         )
         if by_leader:
             await self._start(request, dry_run=True)  # a refusal comes before the download
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
         result = await self._ask(view, node_id, Query(repository=_repository(view, body), restore=order))
         return Restored(
-            snapshot=_shown(snapshot),
-            node=node_name(view, node_id) if view is not None else socket.gethostname(),
-            volumes=list(names if body.replace else names.values()),
+            snapshot=_shown(view, snapshot),
+            node=node,
+            volumes=[name if name in replaced else new for name, new in names.items()],
             set_aside=result.set_aside,
             transfer=await self._start(request, dry_run=False) if by_leader else None,
         )
@@ -230,13 +255,16 @@ def _slot_of(snapshot: Snapshot, body: BackupBody) -> int | None:
     return 0 if snapshot.name == body.name and not body.slot else None
 
 
-def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody) -> Snapshot:
+def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str) -> Snapshot:
+    """By default the newest of this swarm, or of this host for manual backups. Otherwise the newest of all."""
     matching = [each for each in snapshots if each.id.startswith(body.snapshot[:8])]
     if not matching:
         wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
         raise NotFound(f"the repository has no {wanted} of {body.name}; shoald volume backups lists them")
     if body.snapshot and len(matching) > 1:
         raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
+    own = [each for each in matching if (each.node in ("", node) if each.owner == MANUAL else each.owner == swarm)]
+    matching = own or matching
     if len(names := sorted({each.name for each in matching})) > 1:
         raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
     return matching[-1]
@@ -261,7 +289,23 @@ def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
             )
 
 
-def _shown(snapshot: Snapshot) -> SnapshotView:
+def _swarm_id(view: View | None) -> str:
+    cluster = view.cluster() if view is not None else None
+    return cluster.id if cluster is not None else ""
+
+
+def _shown(view: View | None, snapshot: Snapshot, warning: str = "") -> SnapshotView:
+    owner = snapshot.owner
+    if owner not in ("", MANUAL):
+        owner = "this swarm" if owner == _swarm_id(view) else f"swarm {owner[:12]}"
     return SnapshotView(
-        id=snapshot.id, name=snapshot.name, time=listing.time_text(snapshot.time), volumes=snapshot.volumes
+        id=snapshot.id,
+        name=snapshot.name,
+        time=listing.time_text(snapshot.time),
+        volumes=snapshot.volumes,
+        owner=owner,
+        node=snapshot.node,
+        size=snapshot.size,
+        files=snapshot.files,
+        warning=warning,
     )

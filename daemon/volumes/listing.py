@@ -8,11 +8,13 @@ from api.types.objects import BackupStatus, Service
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
-from api.wire.volumenames import old_copy_name
+from api.wire.volumenames import is_bind_name, old_copy_name
 from base.clock import NS, rfc3339nano
-from manager.labels.volumelabels import volume_names
+from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 from manager.volumes.membership import may_run, node_name
+
+UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
 
 
 def time_text(ns: int) -> str:
@@ -38,15 +40,23 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
     for service in view.all(Service):
         for node_id, number, label in _places(view, service):
             slot = service.slots.get(number)
-            for each in (row(node_id, name) for name in volume_names(service, number)):
+            names = [*volume_names(service, number), *bind_sources(service, number)]
+            for each in (row(node_id, name) for name in names):
+                if is_bind_name(each.name):
+                    each.driver, rows[node_id, each.name] = "bind", each
                 each.slots = [*each.slots, label]
                 if slot is not None and slot.backup is not None and slot.home == node_id:
-                    each.backup = _backup(slot.backup)
+                    each.backup = _backup(slot.backup, _ahead(view, slot.backup))
     for volume_set in view.all(VolumeSet):
         for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
             each.standby = _standby(view, volume_set.standby) if volume_set.standby is not None else None
             each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else ""
+            if wrong := volume_set.missing.get(each.name):
+                each.status = f"the volume {wrong}"
+                rows[volume_set.node_id, each.name] = each
+        for other in volume_set.other_copies:
+            row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
         for old in volume_set.old_copies:
             for name in old.volumes if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED) else ():
                 row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
@@ -64,6 +74,10 @@ def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
         yield node_id, number, f"{service.spec.name}.{number}" if number else service.spec.name
 
 
+def _names(volume_set: VolumeSet) -> list[str]:
+    return [f"{member.service}.{member.slot}" for member in volume_set.members]
+
+
 def _old(old: OldCopy) -> str:
     if old.kind is OldCopyKind.MOVED:
         return f"old copy, kept until {time_text(old.expires_at)[:16].replace('T', ' ')} UTC"
@@ -76,15 +90,31 @@ def _progress(progress: Progress) -> CopyProgress | None:
     return CopyProgress(copied_bytes=progress.copied_bytes, total_bytes=progress.total_bytes)
 
 
-def _backup(status: BackupStatus) -> BackupView:
+def _ahead(view: View, status: BackupStatus) -> str:
+    """The slot whose run has the turn at the repository before this one."""
+    runs = (
+        (slot.backup.copied_at, f"{service.spec.name}.{number}")
+        for service in (view.all(Service) if status.copied_at else ())
+        for number, slot in service.slots.items()
+        if slot.backup and slot.backup.repository == status.repository and 0 < slot.backup.copied_at < status.copied_at
+    )
+    return min(runs, default=(0, ""))[1]
+
+
+def _backup(status: BackupStatus, ahead: str) -> BackupView:
     progress = Progress(copied_bytes=status.copied_bytes, total_bytes=status.total_bytes)
     return BackupView(
         snapshot=status.snapshot,
         time=time_text(status.taken_at),
         freeze_seconds=status.freeze_ns / NS,
         error=status.error,
-        running=bool(status.run_id),
+        running=bool(status.run_id) and not status.checking,
         progress=_progress(progress) if status.run_id else None,
+        waiting=status.waiting or (f"{ahead} uses the repository" if ahead else ""),
+        warning=status.notice,
+        checking=status.checking,
+        checked=time_text(status.checked_at),
+        check_error=status.check_error,
     )
 
 
@@ -113,6 +143,7 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         message=transfer.waiting,
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",
         old_copies=[old_copy_name(name, transfer.generation) for name in volume_set.volumes],
+        warning=UNCHECKED if standby and standby.unchecked and transfer.kind is TransferKind.FAILOVER else "",
     )
 
 

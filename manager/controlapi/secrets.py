@@ -24,6 +24,7 @@ from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
 from manager.httpproxy.checks import secret_users
 from manager.labels.canary import specs_in_use
+from manager.labels.volumesets import backup_secret
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -88,6 +89,7 @@ class DependencyMutations:
                 service.spec.name
                 for service in batch.view.all(Service)
                 if any(dependency.id in used_by(spec) for spec in specs_in_use(service))
+                or (operation.kind, dependency.spec.name) == ("secret", backup_secret(batch.view, service))
             ]
             if operation.kind == "secret":
                 users += [name for name in secret_users(batch.view, dependency.spec.name) if name not in users]

@@ -33,6 +33,7 @@ and the task waits while it is away; `prefer`: elsewhere, with new volumes, whil
 STAY: Final = "stay"
 PREFER: Final = "prefer"
 MOVE: Final = "move"
+BACKUP: Final = "shoal.backup"
 
 
 def check_volumes(labels: Mapping[str, str]) -> None:
@@ -42,9 +43,14 @@ def check_volumes(labels: Mapping[str, str]) -> None:
         raise InvalidArgument(f"label {VOLUMES}: {text!r} is not {STAY}, {PREFER} or {MOVE}")
 
 
+def volume_policy(labels: Mapping[str, str]) -> str:
+    """The value of `shoal.volumes`; empty without one. A service with backups stays with its data."""
+    return labels.get(VOLUMES) or (STAY if BACKUP in labels else "")
+
+
 def is_pinned(labels: Mapping[str, str]) -> bool:
     """Whether a task runs on the node with its volumes or nowhere."""
-    return labels.get(VOLUMES) in (STAY, MOVE)
+    return volume_policy(labels) in (STAY, MOVE)
 
 
 def duration(text: str, most_ns: int) -> int | None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Service, SlotStatus, Task, TaskState
-from manager.labels.definitions import VOLUMES
+from manager.labels.definitions import volume_policy
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
@@ -25,12 +25,12 @@ def is_tracked(service: Service) -> bool:
     if spec.mode.on_each_node:
         return False
     mounts = spec.task_template.container_spec.mounts
-    return bool(service.slots) or VOLUMES in spec.labels or any(map(is_local_volume, mounts))
+    return bool(service.slots) or bool(volume_policy(spec.labels)) or any(map(is_local_volume, mounts))
 
 
 def home_of(service: Service, number: int, default: str = "") -> str:
     """The node to which the slot's next task returns; empty without the label, or before a task has started."""
-    if VOLUMES not in service.spec.labels:
+    if not volume_policy(service.spec.labels):
         return ""
     slot = service.slots.get(number)
     return slot.home if slot is not None and slot.home else default
@@ -81,7 +81,7 @@ def free_numbers(service: Service, taken: Collection[int]) -> Iterator[int]:
     """For scaling up: with the label, the slots with data that were removed last come back first."""
     homed = [n for n, slot in service.slots.items() if slot.home and n not in taken]
     first: Sequence[int] = ()
-    if VOLUMES in service.spec.labels:
+    if volume_policy(service.spec.labels):
         first = sorted(homed, key=lambda n: _return_order(service.slots[n], n))
     yield from first
     used = {*taken, *first}

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from api.types.lease import EXCLUSIVE
-from api.types.levels import Need
+from api.types.levels import IDENTITY_LEVEL, Need
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, publishing, runoptions
 from manager.autoscaler import decide as autoscaling
@@ -33,6 +33,8 @@ SERVICE_LABELS: Final = (
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
     ServiceLabel(volumelabels.PREFIX, volumelabels.check, level=3),
     ServiceLabel(volumelabels.BACKUP, lambda spec: None, level=3),  # checked with the labels above
+    ServiceLabel(volumelabels.BINDS, lambda spec: None, level=IDENTITY_LEVEL),
+    ServiceLabel(volumelabels.CHECK, lambda spec: None, level=IDENTITY_LEVEL),
     ServiceLabel(EXCLUSIVE, exclusive.check, level=3),
     ServiceLabel(dependson.AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
     ServiceLabel(canary.CANARY, lambda spec: canary.check_canary(spec.labels), level=2),
@@ -79,6 +81,7 @@ def warnings(spec: ServiceSpec) -> list[str]:
     found = []
     if httplabels.is_misplaced(spec):
         found.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
+    found += volumelabels.warnings(spec)
     if error := cron.error_of(spec.labels):
         found.append(f"the swarm starts no scheduled runs of this service: {error}")
     if canary.CANARY in spec.labels and not canary.applies(spec):

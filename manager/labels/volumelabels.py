@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume
+from api.types.mountsharing import is_local_volume, is_system_path
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
 from api.wire import backups, templates
+from api.wire.volumenames import bind_name
 from base.clock import NS
 from manager.cron import schedule as cron
+from manager.labels.definitions import BACKUP as BACKUP
 from manager.labels.definitions import MOVE, VOLUMES, duration
 
 T = TypeVar("T")
@@ -19,15 +22,16 @@ T = TypeVar("T")
 STANDBY: Final = "shoal.volumes.standby"
 KEEP_OLD: Final = "shoal.volumes.keep-old"
 MAX_FREEZE: Final = "shoal.volumes.max-freeze"
-BACKUP: Final = "shoal.backup"
 REPOSITORY: Final = "shoal.backup.repository"
 SECRET: Final = "shoal.backup.secret"
 KEEP: Final = "shoal.backup.keep"
 COMMAND: Final = "shoal.backup.command"
+BINDS: Final = "shoal.backup.binds"
+CHECK: Final = "shoal.backup.check"
 TIMEZONE: Final = "shoal.backup.timezone"
 ZONE: Final = "shoal.backup.zone"
 """The same as `TIMEZONE`."""
-_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, SECRET, KEEP, COMMAND, TIMEZONE)
+_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, SECRET, KEEP, COMMAND, BINDS, CHECK, TIMEZONE)
 NAMES: Final = (*_NAMES, ZONE)
 PREFIX: Final = f"{VOLUMES}."
 
@@ -47,6 +51,7 @@ class BackupPolicy(NamedTuple):
     secret: str
     keep: dict[str, int]
     command: str
+    check: cron.CronSchedule | None
 
 
 def moves(labels: Mapping[str, str]) -> bool:
@@ -74,6 +79,7 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
         labels[SECRET],
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
         labels.get(COMMAND, ""),
+        cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,
     )
 
 
@@ -97,6 +103,48 @@ def volume_names(service: Service, slot: int, template: TaskSpec | None = None) 
     return sorted(names)
 
 
+def included_binds(labels: Mapping[str, str]) -> list[str]:
+    """The paths in the container whose bind mounts are part of backups."""
+    return [posixpath.normpath(path.strip()) for path in labels.get(BINDS, "").split(",") if path.strip()]
+
+
+def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) -> dict[str, str]:
+    """By their name in a snapshot, the host directories of those mounts."""
+    mounts = (template or service.spec.task_template).container_spec.mounts
+    known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+    included = included_binds(service.spec.labels)
+    return {
+        bind_name(path): templates.expand(mount.source, known, "bind mount")
+        for mount in mounts
+        if mount.type == "bind" and (path := posixpath.normpath(mount.target)) in included
+    }
+
+
+def uncovered(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]:
+    """A sentence for each writable mount that a move or a backup leaves out. `mounts`: as `VolumeSet.other_mounts`."""
+    nouns = {"bind": "bind mount", "anonymous": "anonymous volume", "external": "volume with a driver or options"}
+    found = []
+    for path, kind in sorted(mounts.items()):
+        backed_up = BACKUP not in labels or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
+        omitting = ["moves"] * (moves(labels) and kind != "external") + ["backups"] * (not backed_up)
+        if omitting:
+            found.append(f"{' and '.join(omitting)} leave out the {nouns.get(kind, 'mount')} at {path}")
+    return found
+
+
+UNCOVERED_HINT: Final = f"mount a named volume there or make it read-only; {BINDS}=PATH backs up a bind mount"
+
+
+def warnings(spec: ServiceSpec) -> list[str]:
+    mounts = {}
+    for mount in (each for each in spec.task_template.container_spec.mounts if not each.read_only):
+        if mount.type == "bind" and not is_system_path(mount.source):
+            mounts[mount.target] = "bind"
+        elif mount.type == "volume" and not is_local_volume(mount):
+            mounts[mount.target] = "external" if mount.source else "anonymous"
+    return [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)]
+
+
 def check(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a wrong value, and for a service whose volumes cannot be moved or backed up."""
     labels = spec.labels
@@ -112,6 +160,8 @@ def check(spec: ServiceSpec) -> None:
             if (value := duration(labels[name], most)) is None or value < least:
                 raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
     if backup_policy(labels) is not None:
+        _named(REPOSITORY, backups.refuse_password, labels[REPOSITORY])
+        _check_binds(spec)
         _check_service(spec, BACKUP)
     if moves(labels):
         _check_service(spec, f"{VOLUMES}={MOVE}")
@@ -120,6 +170,16 @@ def check(spec: ServiceSpec) -> None:
                 f"label {VOLUMES}={MOVE}: a move starts the task again, which the restart condition none, jobs and "
                 f"scheduled services do not allow. Use {VOLUMES}=stay"
             )
+
+
+def _check_binds(spec: ServiceSpec) -> None:
+    mounts = spec.task_template.container_spec.mounts
+    sources = {posixpath.normpath(mount.target): mount.source for mount in mounts if mount.type == "bind"}
+    for path in included_binds(spec.labels):
+        if path not in sources:
+            raise InvalidArgument(f"label {BINDS}: the service has no bind mount at {path!r} in its container")
+        if is_system_path(sources[path]) or ("{{" in sources[path] and any(name in sources[path] for name in _VARYING)):
+            raise InvalidArgument(f"label {BINDS}: {sources[path]} is not a directory that keeps the service's data")
 
 
 def _restarts(spec: ServiceSpec) -> bool:
@@ -131,7 +191,7 @@ def _check_service(spec: ServiceSpec, label: str) -> None:
     if spec.mode.on_each_node or spec.mode.is_job:
         raise InvalidArgument(f"label {label} works only for replicated services, not in mode {spec.mode.name}")
     mounts = [mount for mount in spec.task_template.container_spec.mounts if is_local_volume(mount)]
-    if not mounts:
+    if not mounts and not (label == BACKUP and included_binds(spec.labels)):
         raise InvalidArgument(
             f"label {label}: the service has no named local volume (example: --mount source=data,target=/data)"
         )

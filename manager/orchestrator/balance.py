@@ -23,7 +23,7 @@ from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement, Resources
 from base.clock import NS
 from manager.labels.availability import min_available
-from manager.labels.definitions import VOLUMES, moves_a_minute
+from manager.labels.definitions import moves_a_minute, volume_policy
 from manager.orchestrator.eviction import starts_beside
 from manager.orchestrator.restart import lost_with_node
 from manager.orchestrator.slots import is_dirty, replicas_of, slots_of
@@ -105,7 +105,7 @@ def _movable(service: Service) -> bool:
     held = (
         service.spec.host_ports
         or (reserved is not None and reserved.generic_resources)
-        or VOLUMES in service.spec.labels  # tasks stay with their data
+        or bool(volume_policy(service.spec.labels))  # tasks stay with their data
     )
     return service.spec.mode.name == "replicated" and not held
 

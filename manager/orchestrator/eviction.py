@@ -24,7 +24,7 @@ from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
 from api.types.swarm import Mount, TaskSpec
 from manager.labels import availability
-from manager.labels.definitions import VOLUMES, is_pinned
+from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.volumelabels import moves
 from manager.orchestrator.restart import runs_once, stopped
 from manager.orchestrator.slots import (
@@ -260,7 +260,7 @@ def _rest(context: Context, slot: Slot, task: Task, since: int) -> Slot:
 def _held(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside: bool) -> list[Task]:
     """The changes of the rest of the slot, with no successor released before it may run beside the task."""
     known = {each.id: each for each in rest.tasks}
-    home = task.node_id if VOLUMES in context.service.spec.labels else ""
+    home = task.node_id if volume_policy(context.service.spec.labels) else ""
     held = []
     for put in puts:
         if put.id not in known:

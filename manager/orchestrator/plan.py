@@ -20,7 +20,7 @@ from api.types.swarm import Placement
 from base.clock import NS
 from manager.cron import runs
 from manager.labels import canary, exclusive, homes, revisions
-from manager.labels.definitions import VOLUMES
+from manager.labels.definitions import volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions
 from manager.orchestrator.jobs import plan_run
@@ -196,7 +196,7 @@ def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
 
 def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:
     """Slots with data go in the reverse order of their creation. Among other slots, a canary goes last."""
-    if VOLUMES in context.service.spec.labels:
+    if volume_policy(context.service.spec.labels):
         numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()))
         return [slots[str(number)] for number in numbers]
     return sorted(_expendable(list(slots.values())), key=lambda slot: holds_canary(context, slot))

@@ -48,7 +48,7 @@ def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> I
             slots.setdefault(task.slot, []).append(task)
     for _, slot in sorted(slots.items()):
         newest, *earlier = sorted(slot, key=lambda task: task.meta.created_at, reverse=True)
-        if newest.labels.get(VOLUMES) == MOVE and newest.home == newest.node_id:
+        if (newest.labels.get(VOLUMES) == MOVE or newest.volumes) and newest.home == newest.node_id:
             continue  # the volumes came along
         if labelled:
             recent = now is None or now - newest.meta.created_at < EXPECTED_MOVE_NS

@@ -20,7 +20,7 @@ from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from base.clock import NS
 from base.diskerrors import NO_SPACE
-from manager.labels.definitions import VOLUMES, is_pinned
+from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
 from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
@@ -149,7 +149,8 @@ def _pinned_reason(task: Task, node: Node) -> str:
     hostname = node.description.hostname if node.description is not None else node.id
     volumes = [mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount)]
     data = f", which has its volume {', '.join(volumes)}" if volumes else ""
-    return f": the label {VOLUMES}={task.labels[VOLUMES]} keeps the task on node {hostname}{data}"
+    label = f"{VOLUMES}={task.labels[VOLUMES]}" if VOLUMES in task.labels else BACKUP
+    return f": the label {label} keeps the task on node {hostname}{data}"
 
 
 class _Checks:

@@ -5,7 +5,7 @@ The state is in `SlotStatus.backup`, so it follows a slot to another node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,16 +17,17 @@ from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire.backups import parse_credentials
 from base.clock import NS
 from manager.labels import volumelabels as labels
+from manager.labels.volumesets import backup_secret
 from manager.spec.peers import has_peer_channel
 from manager.store.view import View
-from manager.volumes.membership import node_name
+from manager.volumes.membership import knows_identities, node_name
 from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
+CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
-STACK_LABEL: Final = "com.docker.stack.namespace"
 
 
 def repository_of(view: View, service: Service) -> Repository:
@@ -34,9 +35,7 @@ def repository_of(view: View, service: Service) -> Repository:
     policy = labels.backup_policy(service.spec.labels)
     if policy is None:
         raise InvalidArgument(f"service {service.spec.name} has no label {labels.BACKUP}")
-    stack = service.spec.labels.get(STACK_LABEL)
-    in_stack = view.dependency_named("secret", f"{stack}_{policy.secret}") if stack else None
-    return repository_with(view, policy.repository, in_stack.spec.name if in_stack else policy.secret)
+    return repository_with(view, policy.repository, backup_secret(view, service))
 
 
 def repository_with(view: View, location: str, secret_name: str) -> Repository:
@@ -59,21 +58,46 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         if policy is None:
             slots[number] = replace(slot, backup=None)
         elif slot.home and not slot.removed_at:
-            status = slot.backup or BackupStatus(since=now, started_at=now)
+            status = _located(slot.backup or BackupStatus(since=now, started_at=now), policy.repository)
             due = policy.schedule.next(status.started_at)
             if status.error:
                 due = min(due, status.failed_at + RETRY_NS)
+            check_due = check_time(status, policy)
             if not status.run_id and due <= now:
                 status = started(status, slot, now, new_id())
+            elif not status.run_id and check_due is not None and check_due <= now:
+                status = replace(started(status, slot, status.started_at, new_id()), checking=True)
             if status.run_id and (error := _obstacle(view, service, status)):
-                status = replace(status, run_id="", error=error, failed_at=now)
-            slots[number] = replace(slot, backup=status)
-            wakes.append(now + TASK_WAIT_NS if status.run_id else due)
+                status = _ended(status, error, now)
+            slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
+            wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
 
 
+def _located(status: BackupStatus, location: str) -> BackupStatus:
+    """What is known about a repository does not apply to another location. Release 0.2.0 stored no location."""
+    if status.repository and status.repository != location and not status.run_id:
+        return replace(status, repository=location, repository_id="", snapshot="", checked_at=0, check_error="")
+    return replace(status, repository=status.repository or location)
+
+
+def check_time(status: BackupStatus, policy: labels.BackupPolicy) -> int | None:
+    """When the next check is due."""
+    if policy.check is None or not status.snapshot:
+        return None
+    due = policy.check.next(status.checked_at or status.since)
+    return min(due, status.checked_at + CHECK_RETRY_NS) if status.check_error else due
+
+
 def started(status: BackupStatus, slot: SlotStatus, now: int, run_id: str) -> BackupStatus:
-    return replace(status, run_id=run_id, node_id=slot.home, started_at=now, copied_bytes=0, total_bytes=0)
+    return replace(status, run_id=run_id, node_id=slot.home, started_at=now, copied_bytes=0, total_bytes=0, copied_at=0)
+
+
+def _ended(status: BackupStatus, error: str, now: int) -> BackupStatus:
+    after = replace(status, run_id="", copied_at=0, waiting="", checking=False, new_repository=False)
+    if status.checking:
+        return replace(after, checked_at=now, check_error=error)
+    return replace(after, error=error, failed_at=now if error else 0)
 
 
 def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
@@ -82,6 +106,8 @@ def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
         return f"node {name} is down"
     if not has_peer_channel(node):
         return f"node {name} runs a release without backups. Upgrade it"
+    if (status.checking or labels.included_binds(service.spec.labels)) and not knows_identities(node):
+        return f"node {name} runs a release without {labels.CHECK if status.checking else labels.BINDS}. Upgrade it"
     try:
         repository_of(view, service)
     except InvalidArgument as error:
@@ -98,7 +124,23 @@ def following_moves(service: Service, new_id: Callable[[], str]) -> Service:
     return service if slots == service.slots else replace(service, slots=slots)
 
 
-def orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatus, BackupOrder]]:
+def in_turns(view: View, services: Iterable[Service], now: int) -> Iterator[tuple[str, BackupOrder]]:
+    """The orders with their nodes. restic cannot create, prune or check a repository beside another run, so of the runs
+    that are ready for it only the first may use it. A node of release 0.2.0 gets its order only with its turn."""
+    runs = []
+    for status, order in (each for service in services for each in _orders(view, service, now)):
+        staged = knows_identities(view.get(Node, status.node_id))
+        runs.append((status.copied_at if staged else status.started_at, status, order, staged))
+    taken = set()
+    for ready_at, status, order, staged in sorted(runs, key=lambda each: (each[0], each[2].id)):
+        if ready_at and order.repository.location not in taken:
+            taken.add(order.repository.location)
+            yield status.node_id, order
+        elif staged:
+            yield status.node_id, replace(order, wait=True)
+
+
+def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatus, BackupOrder]]:
     running = {n: slot.backup for n, slot in service.slots.items() if slot.backup is not None and slot.backup.run_id}
     if not running:
         return
@@ -109,29 +151,34 @@ def orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatu
     cluster = view.cluster()
     assert policy is not None
     for number, status in running.items():
-        if _in_transit(view, Member(service=service.spec.name, slot=number)):
+        member = Member(service=service.spec.name, slot=number)
+        sets = [each for each in view.all(VolumeSet) if member in each.members]
+        if any(each.transfer is not None and each.transfer.phase is not Phase.COPYING for each in sets):
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
-        if policy.command and task is None and now < status.started_at + TASK_WAIT_NS:
+        if policy.command and task is None and not status.checking and now < status.started_at + TASK_WAIT_NS:
             continue
+        template = task.spec if task is not None else None
+        volumes, known = labels.volume_names(service, number, template), status.repository == repository.location
         order = BackupOrder(
             id=status.run_id,
             name=f"{service.spec.name}.{number}",
-            volumes=labels.volume_names(service, number, task.spec if task is not None else None),
+            volumes=volumes,
             repository=repository,
             owner=cluster.id if cluster is not None else "",
             keep=policy.keep,
             command=policy.command,
             container_id=task.status.container_id if task is not None else "",
             max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
+            identities={name: found for each in sets for name, found in each.identities.items() if name in volumes},
+            binds=labels.bind_sources(service, number, template),
+            repository_id=status.repository_id if known else "",
+            repository_exists=known and bool(status.snapshot),
+            new_repository=status.new_repository,
+            check=status.snapshot if status.checking else "",
         )
         yield status, order
-
-
-def _in_transit(view: View, member: Member) -> bool:
-    transfers = (each.transfer for each in view.all(VolumeSet) if member in each.members)
-    return any(transfer is not None and transfer.phase is not Phase.COPYING for transfer in transfers)
 
 
 def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
@@ -141,9 +188,12 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             continue
         if report.progress is not None:
             status = replace(status, copied_bytes=report.progress.copied_bytes, total_bytes=report.progress.total_bytes)
+            status = replace(status, copied_at=status.copied_at or now * report.ready)
+            status = replace(status, waiting=status.waiting if report.waiting is None else report.waiting)
         else:
-            status = replace(status, run_id="", error=report.error, failed_at=now if report.error else 0)
+            status = _ended(status, report.error, now)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
+            status = replace(status, repository_id=report.repository_id, notice=report.notice)
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service

@@ -13,24 +13,25 @@ from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
 from api.types.objects import Node, Service
+from api.types.volumeidentity import Inventory
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
 from api.types.volumesets import Phase, VolumeSet
 from base import faultpoint
 from base.clock import NS
 from base.ids import swarm_id
+from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
-from manager.labels.volumelabels import BACKUP, moves
+from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import backups, membership, orders, requests, standby, transfers
+from manager.volumes import backups, identity, membership, orders, requests, standby, transfers
 
 log = logging.getLogger(__name__)
 
 SLEEP_MAX_S: Final = 10.0
 """Expiry of old copies, and the patience with a standby node, are noticed this late."""
-NO_ORDERS: Final = VolumeOrders()
 
 
 class VolumeController:
@@ -43,10 +44,14 @@ class VolumeController:
         self._orders: dict[str, VolumeOrders] | None = None
         self._service_ids: set[str] = set()
         """Services with any of the volume labels, or with state from them."""
+        self._inventories: dict[str, Inventory] = {}
+        self._inventory_id = ""
 
     def orders(self, node_id: str) -> VolumeOrders | None:
         """None until this leader knows them: the node then keeps its last orders."""
-        return None if self._orders is None else self._orders.get(node_id, NO_ORDERS)
+        if self._orders is None:
+            return None
+        return replace(self._orders.get(node_id) or VolumeOrders(), inventory_id=self._inventory_id)
 
     def rpc_handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         return {VOLUMES_REPORT: (NODES, self.report)}
@@ -55,6 +60,7 @@ class VolumeController:
         return {ops.TransferVolumes: self.transfer, ops.BackUpVolumes: self.back_up}
 
     async def run(self) -> None:
+        self._inventories, self._inventory_id = {}, swarm_id()
         try:
             async with self._store.watch(("services", "tasks", "nodes", "volumesets", "secrets")) as watch:
                 self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
@@ -78,12 +84,14 @@ class VolumeController:
     def _matters(self, change: Change) -> bool:
         if change.table == "tasks":
             task = change.new or change.old
-            return task.service_id in self._service_ids or moves(task.labels)
+            return task.service_id in self._service_ids or bool(volume_policy(task.labels))
         if change.table == "services":
             if change.new is not None and _is_relevant(change.new):
                 self._service_ids.add(change.id)
-            return change.id in self._service_ids
-        return change.table == "volumesets" or bool(self._service_ids or self._orders)
+            # A service without the labels may have taken the name of a set's member.
+            created = change.old is None and bool(self._orders or self._inventories)
+            return change.id in self._service_ids or created
+        return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
     def _services(self, view: View) -> list[Service]:
         found = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
@@ -93,11 +101,14 @@ class VolumeController:
         """One round of all planners. Returns when to look again, in ns."""
         services = self._services(batch.view)
         self._service_ids = {service.id for service in services}
-        return plan(batch, services, swarm_id)
+        self._inventories = {key: each for key, each in self._inventories.items() if batch.view.get(Node, key)}
+        return plan(batch, services, self._inventories, swarm_id)
 
     def _publish(self) -> None:
         view, before = self._store.view(), self._orders
-        self._orders = now = orders.orders_by_node(view, self._services(view), self._store.clock.now_ns())
+        self._orders = now = dict(
+            orders.orders_by_node(view, self._services(view), self._inventories, self._store.clock.now_ns())
+        )
         if before is None:
             self._notify(node.id for node in view.all(Node))
         else:
@@ -106,11 +117,27 @@ class VolumeController:
             self._notify(node_id for node_id in {*before, *now} if before.get(node_id) != now.get(node_id))
 
     async def report(self, report: VolumeReport, peer: Peer) -> VolumeReported:
-        """Acknowledged once it is durable."""
+        """Acknowledged once it is durable. An inventory is not stored: each leader asks for it again."""
+        if report.inventory is not None:
+            await self._take_inventory(peer.node_id, report.id, report.inventory)
+            return VolumeReported()
         await self._store.update(
             Component.ORCHESTRATOR, lambda batch: record(batch, self._services(batch.view), peer.node_id, report)
         )
         return VolumeReported()
+
+    async def _take_inventory(self, node_id: str, inventory_id: str, inventory: Inventory) -> None:
+        if inventory_id != self._inventory_id:
+            return
+        known = self._inventories.pop(node_id, None)
+        has_copies = any(
+            each.node_id == node_id for own in self._store.view().all(VolumeSet) for each in own.other_copies
+        )
+        if known is not None or has_copies or inventory != Inventory():
+            self._inventories[node_id] = inventory
+            await self._store.update(Component.ORCHESTRATOR, self.step)
+            if self._orders is not None:
+                self._publish()
 
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
@@ -123,7 +150,8 @@ class VolumeController:
 
     async def back_up(self, operation: ops.BackUpVolumes) -> None:
         def change(batch: Batch) -> None:
-            batch.put_state(requests.with_backup(batch.view, operation.ref, operation.slot, batch.now, swarm_id))
+            view, ref, new = batch.view, operation.ref, operation.new_repository
+            batch.put_state(requests.with_backup(view, ref, operation.slot, batch.now, swarm_id, new_repository=new))
 
         await self._store.update(Component.CONTROL_API, change)
 
@@ -134,37 +162,59 @@ def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
 
 def _is_relevant(service: Service) -> bool:
     labels = service.spec.labels
-    return moves(labels) or BACKUP in labels or any(slot.backup is not None for slot in service.slots.values())
+    return bool(volume_policy(labels)) or any(slot.backup is not None for slot in service.slots.values())
 
 
-def plan(batch: Batch, services: Sequence[Service], new_id: Callable[[], str]) -> int | None:
+def plan(
+    batch: Batch, services: Sequence[Service], inventories: identity.Inventories, new_id: Callable[[], str]
+) -> int | None:
     """Sets change one at a time, because the decision for one depends on the others; each change begins a new round."""
     view, now = batch.view, batch.now
-    sets = membership.reconciled(view, services, new_id)
-    wakes = [now + int(SLEEP_MAX_S * NS)] if sets else []
-    if changed := [each for each in sets if each != view.get(VolumeSet, each.id)]:
-        for each in changed:
-            batch.put(each)
+    copies = identity.Copies(view, inventories)
+    sets = membership.reconciled(view, services, now, new_id)
+    wakes: list[int | None] = [now + int(SLEEP_MAX_S * NS)] if sets else []
+    for each in copies.recovered() or sets:
+        with batch.isolated(each.id) as outcome:
+            checked = copies.with_others(identity.checked(view, each, inventories, now))
+            if checked != view.get(VolumeSet, each.id) and not batch.full:
+                batch.put(checked)
+        wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
+    if batch.actions:
         return now
     for stored in sets:
-        step = transfers.advance(view, _without_lost_copies(view, stored), now, new_id)
-        after = standby.planned(view, step.volume_set, now, new_id)
-        wakes += [] if step.wake_at is None else [step.wake_at]
-        if _is_obsolete(view, after):
-            batch.delete(stored)
-        elif after != stored:
-            _put(batch, after)
-        for task in step.stop:
-            batch.put(task)
+        with batch.isolated(stored.id) as outcome:
+            confirmed = identity.current(stored, inventories) is not None
+            wakes.append(_plan_set(batch, stored, copies, new_id, confirmed=confirmed))
+        wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
         if batch.actions:
             break
     for stored_service in services:
-        service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
-        service, wake_at = backups.planned(view, service, now, new_id)
-        wakes += [] if wake_at is None else [wake_at]
-        if service != stored_service and not batch.full:
-            batch.put_state(service)
-    return min(wakes, default=None)
+        with batch.isolated(stored_service.id) as outcome:
+            service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
+            service, wake_at = backups.planned(view, service, now, new_id)
+            wakes.append(wake_at)
+            if service != stored_service and not batch.full:
+                batch.put_state(service)
+        wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
+    return min((each for each in wakes if each is not None), default=None)
+
+
+def _plan_set(
+    batch: Batch, stored: VolumeSet, copies: identity.Copies, new_id: Callable[[], str], *, confirmed: bool
+) -> int | None:
+    view, now = batch.view, batch.now
+    if (adopted := copies.adopted(stored, now, new_id)) != stored:
+        _put(batch, adopted)
+        return now
+    step = transfers.advance(view, _without_lost_copies(view, stored), now, new_id)
+    after = standby.planned(view, step.volume_set, now, new_id, confirmed=confirmed)
+    if _is_obsolete(view, after):
+        batch.delete(stored)
+    elif after != stored:
+        _put(batch, after)
+    for task in step.stop:
+        batch.put(task)
+    return step.wake_at
 
 
 def _without_lost_copies(view: View, volume_set: VolumeSet) -> VolumeSet:
@@ -177,11 +227,14 @@ def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
         return False
     dormant = next(membership.services_of(view, volume_set), None) is None
     nodes = (volume_set.node_id, volume_set.standby.node_id if volume_set.standby is not None else "")
+    if not volume_set.members and volume_set.standby is not None:
+        return view.get(Node, volume_set.node_id) is None
     return not volume_set.members or (dormant and not any(view.get(Node, node_id) for node_id in nodes))
 
 
 def record(batch: Batch, services: Sequence[Service], node_id: str, report: VolumeReport) -> None:
-    report = replace(report, error=report.error[:1000], snapshot=report.snapshot[:64])
+    report = replace(report, error=report.error[:1000], notice=report.notice[:1000], snapshot=report.snapshot[:64])
+    report = replace(report, repository_id=report.repository_id[:64], waiting=report.waiting and report.waiting[:1000])
     for stored in batch.view.all(VolumeSet):
         if (after := orders.reported(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:
             _put(batch, after)

@@ -9,25 +9,51 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from api.types.levels import IDENTITY_LEVEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
+from manager.labels.definitions import volume_policy
+from manager.labels.homes import may_have_written
 from manager.labels.volumelabels import moves, volume_names
-from manager.labels.volumesets import find_set
+from manager.labels.volumesets import binds, find_set
+from manager.labels.volumesets import node_name as node_name
 from manager.store.view import View
 
 
-def reconciled(view: View, services: Sequence[Service], new_id: Callable[[], str]) -> list[VolumeSet]:
+def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callable[[], str]) -> list[VolumeSet]:
     """All sets, with their members as the services are now. A set without members only waits for its old copies."""
     sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
+    upgraded = all(knows_identities(node) for node in view.all(Node) if node.manager_status is not None)
     for service in services:
-        for number, slot in service.slots.items() if moves(service.spec.labels) else ():
+        moving = moves(service.spec.labels)
+        for number, slot in (
+            service.slots.items() if moving or (upgraded and volume_policy(service.spec.labels)) else ()
+        ):
             member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
-            found = find_set((each for each in sets.values() if each.members), member, volumes, slot.home)
-            if found is None and slot.home and volumes:
-                found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=slot.home)
+            home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
+            found = find_set((each for each in sets.values() if each.members), member, volumes, home, moving=moving)
+            if found is None and home and volumes and (moving or knows_identities(view.get(Node, home))):
+                found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
             if found is not None:
                 sets[found.id] = _joined(found, [member], volumes)
-    return _merged(list(sets.values()))
+    return [_with_policy(view, each) for each in _merged(list(sets.values()))]
+
+
+def knows_identities(node: Node | None) -> bool:
+    return node is not None and node.description is not None and node.description.level >= IDENTITY_LEVEL
+
+
+def _started_on(view: View, service: Service, number: int, since: int) -> str:
+    """The node of the slot's last task that has started, unless that task was created before this time."""
+    started = [task for task in view.tasks_of_slot(service.id, number) if may_have_written(task)]
+    last = max(started, key=lambda task: task.meta.created_at, default=None)
+    runs = last is not None and last.wanted and last.status.state is TaskState.RUNNING
+    return last.node_id if last is not None and (runs or last.meta.created_at >= since) else ""
+
+
+def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:
+    moving = [moves(service.spec.labels) for service, _ in services_of(view, volume_set)]
+    return replace(volume_set, stays=not any(moving)) if moving else volume_set
 
 
 def slot_volumes(view: View, service: Service, number: int) -> list[str]:
@@ -49,10 +75,15 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
 
     def stays(member: Member) -> bool:
         service = view.service_named(member.service)
-        if service is None or volume_set.transfer is not None:
+        if volume_set.transfer is not None:
             return True
+        if service is None:
+            return not volume_set.stays or bool(volume_set.identities)
         shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
-        return moves(service.spec.labels) and shares
+        if not shares or moves(service.spec.labels):
+            return shares
+        fell_back = _started_on(view, service, member.slot, volume_set.epoch) not in ("", volume_set.node_id)
+        return bool(volume_policy(service.spec.labels)) and not fell_back
 
     members = list(filter(stays, volume_set.members))
     return volume_set if members == volume_set.members else replace(volume_set, members=members)
@@ -75,7 +106,8 @@ def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
         keys = [(each.node_id, name) for name in each.volumes] if each.members and each.transfer is None else []
         first = next((owners[key] for key in keys if key in owners), position)
         if first != position:
-            sets[first] = _joined(sets[first], each.members, each.volumes)
+            joined = _joined(sets[first], each.members, each.volumes)
+            sets[first] = replace(joined, identities=each.identities | joined.identities)
             sets[position] = replace(each, members=[])
         owners |= dict.fromkeys(keys, first)
     return sets
@@ -101,13 +133,8 @@ def with_homes(view: View, service: Service, sets: Sequence[VolumeSet], now: int
     for each in sets:
         for member in each.members:
             slot = slots.get(member.slot) if member.service == service.spec.name else None
-            if slot is not None and slot.home != each.node_id:
+            if slot is not None and slot.home != each.node_id and binds(each, service.spec.labels):
                 # Later than every task, whatever the clock of the last leader was: an old task must not undo this.
                 created = (task.meta.created_at + 1 for task in view.tasks_of_slot(service.id, member.slot))
                 slots[member.slot] = replace(slot, home=each.node_id, home_since=max([now, *created]))
     return service if slots == service.slots else replace(service, slots=slots)
-
-
-def node_name(view: View, node_id: str) -> str:
-    node = view.get(Node, node_id)
-    return (node.description.hostname if node is not None and node.description is not None else "") or node_id

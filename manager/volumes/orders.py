@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -15,32 +15,32 @@ from api.types.volumesets import OldCopy, OldCopyKind, Phase, TransferKind, Volu
 from manager.labels.volumelabels import MAX_FREEZE, duration_of
 from manager.spec.peers import address_of
 from manager.store.view import View
-from manager.volumes import backups, standby, transfers
+from manager.volumes import backups, identity, standby, transfers
 from manager.volumes.membership import services_of
-from manager.volumes.targets import is_ready
+from manager.volumes.targets import is_intact
 
 Orders = defaultdict[str, VolumeOrders]
 
 
-def orders_by_node(view: View, services: Iterable[Service], now: int) -> dict[str, VolumeOrders]:
+def orders_by_node(view: View, services: Iterable[Service], inventories: identity.Inventories, now: int) -> Orders:
     orders: Orders = defaultdict(VolumeOrders)
     for each in view.all(VolumeSet):
-        node = view.get(Node, each.node_id)
+        node, intact = view.get(Node, each.node_id), is_intact(view, each)
         source = address_of(node) if node is not None else PeerAddress(node_id=each.node_id)
+        orders[each.node_id].claims.append(identity.claim_order(view, each))
         _transfer(view, each, source, orders)
-        _standby(view, each, source if is_ready(node) else None, orders)
+        _standby(view, each, source if intact else None, orders)
         for old in each.old_copies:
-            orders[old.node_id].set_aside.append(_set_aside(each, old, is_ready(node), now))
+            if intact or old.kind is not OldCopyKind.STANDBY:  # without an order, its node keeps it as volumes
+                orders[old.node_id].set_aside.append(_set_aside(each, old, intact, now))
         if _is_unused(view, each):
             orders[each.node_id].unused[each.id] = each.volumes
-    # One backup at a time for each repository: restic cannot create or prune it beside another run.
-    repositories = set()
-    waiting = (each for service in services for each in backups.orders(view, service, now))
-    for status, order in sorted(waiting, key=lambda each: (each[0].started_at, each[0].run_id)):
-        if order.repository.location not in repositories:
-            repositories.add(order.repository.location)
-            orders[status.node_id].backups.append(order)
-    return dict(orders)
+    for node_id, inventory in inventories.items():
+        if released := identity.released(view, inventory):
+            orders[node_id].released.extend(released)
+    for node_id, order in backups.in_turns(view, services, now):
+        orders[node_id].backups.append(order)
+    return orders
 
 
 def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Orders) -> None:
@@ -59,6 +59,8 @@ def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Or
             generation=transfer.generation,
             restored=transfer.restored,
             images=[_image_of(each) for each in services],
+            adopts=transfer.adopts,
+            binds=sorted({path for each in services for path in _bind_sources(each)}),
         )
     )
     if transfer.kind is TransferKind.MOVE:
@@ -68,8 +70,17 @@ def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Or
                 peer=transfer.target,
                 volumes=volume_set.volumes,
                 final=transfer.phase is Phase.FINISHING,
+                identities=volume_set.identities,
             )
         )
+
+
+def _bind_sources(service: Service) -> Iterator[str]:
+    """Those without which a node rejects the service's tasks."""
+    for mount in service.spec.task_template.container_spec.mounts:
+        made = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        if mount.type == "bind" and not made and mount.source.startswith("/") and "{{" not in mount.source:
+            yield mount.source
 
 
 def _image_of(service: Service) -> Task:
@@ -94,13 +105,18 @@ def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orde
     if refreshes:
         limit = min(duration_of(service.spec.labels, MAX_FREEZE) for service, _ in services_of(view, volume_set))
         serve = ServeOrder(
-            id=volume_set.id, peer=state.target, volumes=volume_set.volumes, max_freeze_ns=limit, interval_ns=interval
+            id=volume_set.id,
+            peer=state.target,
+            volumes=volume_set.volumes,
+            max_freeze_ns=limit,
+            interval_ns=interval,
+            identities=volume_set.identities,
         )
         orders[volume_set.node_id].serve.append(serve)
 
 
-def _set_aside(volume_set: VolumeSet, old: OldCopy, current_is_up: bool, now: int) -> SetAsideOrder:
-    """An old copy does not expire while the node with the current copy is down: it may be all that is left."""
+def _set_aside(volume_set: VolumeSet, old: OldCopy, intact: bool, now: int) -> SetAsideOrder:
+    """An old copy does not expire while the current copy is missing or its node is down: it may be all that is left."""
     expired = old.kind is OldCopyKind.ABORTED or (old.kind is OldCopyKind.MOVED and old.expires_at <= now)
     return SetAsideOrder(
         id=old.id,
@@ -108,14 +124,15 @@ def _set_aside(volume_set: VolumeSet, old: OldCopy, current_is_up: bool, now: in
         generation=old.generation,
         exact=old.kind is OldCopyKind.ABORTED,
         renamed=old.set_aside,
-        remove=expired and current_is_up,
+        remove=expired and intact,
         standby_of=volume_set.id if old.kind is OldCopyKind.STANDBY else "",
     )
 
 
 def _is_unused(view: View, volume_set: VolumeSet) -> bool:
+    """A volume that was lost, and not removed, keeps its identity: a new service must not start empty either."""
     dormant = bool(volume_set.members) and next(services_of(view, volume_set), None) is None
-    return dormant and volume_set.transfer is None
+    return dormant and volume_set.transfer is None and not volume_set.identities
 
 
 def reported(
@@ -127,7 +144,7 @@ def reported(
         if report.error and not report.retrying:
             return transfers.failed(volume_set, report.error, now)
         if report.done and transfer.phase is Phase.FINISHING:
-            return transfers.finished(view, volume_set, now)
+            return _noted(transfers.finished(view, volume_set, report.identities, now), report, now)
         progress = report.progress or transfer.progress
         transfer = replace(transfer, ready=transfer.ready or report.ready, progress=progress)
         return replace(volume_set, transfer=replace(transfer, waiting=report.error or transfer.waiting))
@@ -136,7 +153,7 @@ def reported(
         # Its node then keeps a standby copy as ordinary volumes: the source may be gone because a disk was lost.
         return replace(volume_set, members=[], standby=None) if removed else volume_set
     if report.id == volume_set.id and state is not None and node_id == state.target:
-        return standby.reported(volume_set, report, new_id)
+        return _noted(standby.reported(volume_set, report, new_id), report, now)
     old_copies = []
     for old in volume_set.old_copies:
         if (report.id, node_id) != (old.id, old.node_id):
@@ -144,3 +161,9 @@ def reported(
         elif not report.done:
             old_copies.append(replace(old, set_aside=old.set_aside or report.ready, error=report.error))
     return replace(volume_set, old_copies=old_copies)
+
+
+def _noted(volume_set: VolumeSet, report: VolumeReport, now: int) -> VolumeSet:
+    return (
+        replace(volume_set, notice=f"{report.notice}, and was repaired", notice_at=now) if report.notice else volume_set
+    )

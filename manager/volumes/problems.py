@@ -13,18 +13,21 @@ from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.labels import volumelabels as labels
+from manager.labels.definitions import volume_policy
+from manager.labels.volumesets import loss, ways_back
 from manager.store.view import View
 from manager.volumes import backups, standby
 from manager.volumes.membership import node_name
-from manager.volumes.targets import is_ready
+from manager.volumes.targets import is_intact, is_ready
 
 OVERDUE_NS: Final = 3600 * NS
 """A backup is overdue this long after its scheduled time."""
+NOTICE_NS: Final = 24 * 3600 * NS
 STANDBY_SLACK_NS: Final = 60 * NS
 
 
 def is_watched(service: Service) -> bool:
-    return labels.moves(service.spec.labels) or labels.BACKUP in service.spec.labels
+    return bool(volume_policy(service.spec.labels))
 
 
 def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
@@ -34,10 +37,17 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     found = list(_backups(view, service, now))
     sets = [each for each in view.all(VolumeSet) if any(member.service == name for member in each.members)]
     for each in sets:
-        found += [*_transfer(view, each), *_standby(view, each, name, now), *_old_copies(view, each)]
-    reminders = [reminder for each in sets for reminder in _replaced_copies(view, each)]
+        found += [
+            *_lost(view, each, name),
+            *_transfer(view, each),
+            *_standby(view, each, name, now),
+            *_old_copies(view, each),
+        ]
+    reminders = list(_backup_warnings(service))
+    for each in sets:
+        reminders += [*_replaced_copies(view, each), *_other_copies(view, each, name), *_warnings(each, service, now)]
     for about, texts in (("volumes", found), ("disk", reminders)):  # for the doctor, `disk` is only a warning
-        for what, why, hint in texts:
+        for what, why, hint in dict.fromkeys(texts):
             yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
 
 
@@ -58,10 +68,50 @@ def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str,
         last = (
             f"the last backup is {span(max(now - status.taken_at, 0))} old" if status.taken_at else "it has no backup"
         )
+        if status.check_error:
+            what = f"The check of the backups of {name}.{number} failed"
+            yield what, status.check_error, "examine the repository with restic check; the check is repeated in an hour"
+        if status.waiting:
+            yield f"The backup of {name}.{number} waits", f"{status.waiting}; {last}", "see restic list locks"
         if status.error:
             yield f"The backup of {name}.{number} failed", f"{status.error}; {last}", hint
         elif now > policy.schedule.next(max(status.taken_at, status.since)) + OVERDUE_NS:
             yield f"The backup of {name}.{number} is overdue", last, "shoald volume ls shows its progress"
+
+
+def _backup_warnings(service: Service) -> Iterator[tuple[str, str, str]]:
+    for number, slot in sorted(service.slots.items()):
+        if slot.backup is not None and slot.backup.notice and not slot.removed_at:
+            what = f"The last backup of {service.spec.name}.{number} was made with a warning"
+            yield what, slot.backup.notice, "the next backup shows whether it persists"
+
+
+def _lost(view: View, volume_set: VolumeSet, service: str) -> Iterator[tuple[str, str, str]]:
+    if volume_set.identities and volume_set.transfer is None and (reason := loss(view, volume_set, volume_set.volumes)):
+        yield f"The data of {service} is not where it was", reason, ways_back(view, volume_set, service)
+
+
+def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[tuple[str, str, str]]:
+    name = service.spec.name
+    if omitted := labels.uncovered(service.spec.labels, volume_set.other_mounts):
+        yield f"Not all data of {name} is protected", "; ".join(omitted), labels.UNCOVERED_HINT
+    if volume_set.notice and now < volume_set.notice_at + NOTICE_NS:
+        yield f"A volume of {name} was not as expected", volume_set.notice, "check that node's disk"
+    if volume_set.standby is not None and volume_set.standby.unchecked:
+        why = "release 0.2.0 made it or served it, and that release can copy files incorrectly"
+        yield f"The standby copy of {name} is not confirmed by checksums", why, "upgrade both nodes"
+
+
+def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[tuple[str, str, str]]:
+    for each in volume_set.other_copies:
+        node = node_name(view, each.node_id)
+        hint = f"shoald volume adopt {service} {node}" + (
+            f" --copy {each.name}" * (each.name not in volume_set.volumes)
+        )
+        hint += " makes it the current data"
+        if is_intact(view, volume_set) and volume_set.identities:
+            hint += f". If the service has the right data, run on {node}: docker volume rm {each.name}"
+        yield f"Node {node} has volume {each.name} with other data of {service}", "the service does not use it", hint
 
 
 def _transfer(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
@@ -72,7 +122,7 @@ def _transfer(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str
 
 def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[tuple[str, str, str]]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
-    if state is None or volume_set.transfer is not None:
+    if state is None or volume_set.transfer is not None or volume_set.missing:
         return
     age = f"the standby copy is {span(max(now - state.taken_at, 0))} old" if state.taken_at else "there is no copy yet"
     late = now > max(state.taken_at, state.since) + 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
@@ -80,6 +130,8 @@ def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Itera
         if state.taken_at:
             what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
             yield what, age, f"if the node does not come back: shoald volume failover {service}"
+    elif state.unwanted_since:
+        return
     elif state.error:
         yield f"The standby copy of {volumes} is not refreshed", f"{state.error}; {age}", "remove the cause"
     elif state.target and not is_ready(view.get(Node, state.target)):
@@ -100,10 +152,12 @@ def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, s
 
 def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
     for old in volume_set.old_copies:
-        if old.kind is OldCopyKind.REPLACED and old.set_aside and not old.error:
+        if old.kind is OldCopyKind.REPLACED and old.set_aside and old.volumes and not old.error:
             node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
             yield (
                 f"Node {node} keeps the data that a failover or restore replaced",
                 "it may have writes that the current copy lacks",
-                f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}",
+                f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"
+                if is_intact(view, volume_set)
+                else "keep it: the current copy cannot be reached",
             )

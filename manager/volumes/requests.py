@@ -11,11 +11,11 @@ from api.types.objects import BackupStatus, Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
-from manager.labels.definitions import MOVE, VOLUMES
+from manager.labels.definitions import MOVE, VOLUMES, volume_policy
 from manager.labels.volumelabels import STANDBY, moves, volume_names
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
-from manager.volumes.membership import node_name
+from manager.volumes.membership import knows_identities, node_name
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -28,7 +28,9 @@ def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callab
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
     after = transfers.begun(volume_set, request.kind, target, now, new_id())
     assert after.transfer is not None
-    return replace(after, transfer=replace(after.transfer, requested=True, restored=request.restored))
+    return replace(
+        after, transfer=replace(after.transfer, requested=True, restored=request.restored, adopts=request.adopts)
+    )
 
 
 def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:
@@ -84,7 +86,7 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
     standby = volume_set.standby
     if standby is None or not standby.node_id:
         raise Conflict(f"service {request.service} has no standby copy (label {STANDBY}). Restore a backup instead")
-    if targets.is_ready(view.get(Node, volume_set.node_id)) and not request.force:
+    if targets.is_intact(view, volume_set) and not request.force:
         raise Conflict(
             f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoald volume move loses "
             "nothing. Use --force to start from the standby copy anyway"
@@ -109,25 +111,34 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
 def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
     """For a service that does not exist or has not started, the new set tells its first task where the data is."""
     target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
+    mounted: list[str] = []
+    if request.adopts and not knows_identities(view.get(Node, target)):
+        raise Conflict(f"node {node_name(view, target)} runs a release that cannot adopt volumes. Upgrade it")
     if (service := view.service_named(request.service)) is not None:
-        _require_label(service)
-        if set(volume_names(service, request.slot)).isdisjoint(request.restored):
+        if not volume_policy(service.spec.labels) or not knows_identities(view.get(Node, target)):
+            _require_label(service)
+        mounted = volume_names(service, request.slot)
+        if not request.adopts and set(mounted).isdisjoint(request.restored):
             raise Conflict(f"service {request.service} mounts none of the volumes {', '.join(request.restored)}")
     found = next((each for each in view.all(VolumeSet) if member in each.members), None)
     volume_set = found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target)
     _require_idle(volume_set)
-    missing = sorted(set(volume_set.volumes) - set(request.restored))
+    missing = sorted(set(volume_set.volumes) - {*request.restored, *volume_set.missing}) * (not request.adopts)
     if missing and target != volume_set.node_id and targets.is_ready(view.get(Node, volume_set.node_id)):
         raise Conflict(
             f"the backup lacks volume {missing[0]}, which would stay behind. Restore onto node "
             f"{node_name(view, volume_set.node_id)}, or move the volumes first"
         )
-    volume_set = replace(volume_set, volumes=sorted({*volume_set.volumes, *request.restored}))
+    volume_set = replace(
+        volume_set, volumes=sorted({*volume_set.volumes, *request.restored, *(mounted if request.adopts else ())})
+    )
     _require_usable(view, volume_set, target)
     return volume_set, target
 
 
-def with_backup(view: View, service_ref: str, slot: int, now: int, new_id: Callable[[], str]) -> Service:
+def with_backup(
+    view: View, service_ref: str, slot: int, now: int, new_id: Callable[[], str], *, new_repository: bool = False
+) -> Service:
     """The service with a backup of one slot, or of all, under way. A backup that runs already is not repeated."""
     service = find_service(view, service_ref)
     backups.repository_of(view, service)
@@ -137,6 +148,8 @@ def with_backup(view: View, service_ref: str, slot: int, now: int, new_id: Calla
     for number, each in slots.items():
         status = each.backup or BackupStatus(since=now)
         if status.run_id:
-            raise Conflict(f"a backup of {service.spec.name}.{number} is under way; see shoald volume ls")
-        slots[number] = replace(each, backup=backups.started(status, each, now, new_id()))
+            run = "check" if status.checking else "backup"
+            raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoald volume ls")
+        status = replace(backups.started(status, each, now, new_id()), new_repository=new_repository)
+        slots[number] = replace(each, backup=status)
     return replace(service, slots=service.slots | slots)

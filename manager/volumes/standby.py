@@ -1,6 +1,7 @@
 """Which node keeps the standby copy of a set. Pure.
 
-The last complete copy is given up only after another node has a complete one, or when the label is removed.
+The last complete copy is given up only after another node has a complete one, or when the label is removed and the node
+with the current copy has confirmed since that it has the volumes.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from msgspec.structs import replace
 
 from api.types.objects import Node
 from api.types.volumeorders import VolumeReport
-from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, VolumeSet
+from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
 from base.clock import NS
 from manager.labels.volumelabels import STANDBY, duration_of
 from manager.store.view import View
 from manager.volumes import targets
-from manager.volumes.membership import services_of
+from manager.volumes.membership import knows_identities, services_of
 
 PATIENCE_NS: Final = 5 * 60 * NS
 """How long a standby node may be down, or fail to make its first copy, before another node takes over."""
@@ -30,18 +31,19 @@ def interval_ns(view: View, volume_set: VolumeSet) -> int:
     return min(filter(None, wanted), default=0)
 
 
-def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
-    standby = volume_set.standby or Standby()
+def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool) -> VolumeSet:
+    """`confirmed`: the node with the current copy has reported its volumes since the set last changed."""
     if volume_set.transfer is not None:
         return volume_set
     if not interval_ns(view, volume_set):
-        # Without any of its services the set keeps its copy: a stack may be removed and deployed again.
-        dormant = volume_set.members and next(services_of(view, volume_set), None) is None
-        return volume_set if dormant else replace(_discarded(volume_set, standby.node_id, new_id), standby=None)
+        return _unwanted(view, volume_set, now, new_id, confirmed=confirmed)
+    standby = replace(volume_set.standby or Standby(), unwanted_since=0)
     if standby.node_id == volume_set.node_id or (standby.node_id and view.get(Node, standby.node_id) is None):
-        volume_set = _discarded(volume_set, standby.node_id, new_id)
+        # Only a move has brought all of its data. Without an order, the node keeps the copy as volumes.
+        if all(each.kind is TransferKind.MOVE for each in volume_set.outcomes[-1:]):
+            volume_set = _discarded(volume_set, standby.node_id, new_id)
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
-    if not targets.is_ready(view.get(Node, volume_set.node_id)) or _keeps_target(view, volume_set, standby, now):
+    if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
     ranked, refused = targets.candidates(view, volume_set)
     ranked = [node_id for node_id in ranked if not _discards(volume_set, node_id)]
@@ -50,6 +52,21 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
     target = min(ranked, key=lambda node_id: (node_id == standby.target, node_id != standby.node_id, load[node_id]))
     return replace(volume_set, standby=replace(standby, target=target, since=now, error="", progress=Progress()))
+
+
+def _unwanted(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool) -> VolumeSet:
+    """Without any of its services the set keeps its copy: a stack may be removed and deployed again."""
+    standby = volume_set.standby
+    if standby is None or (volume_set.members and next(services_of(view, volume_set), None) is None):
+        return volume_set
+    if view.get(Node, standby.node_id) is None:
+        return replace(volume_set, standby=None)
+    if not standby.unwanted_since:
+        return replace(volume_set, standby=replace(standby, unwanted_since=now))
+    confirmed = confirmed or not knows_identities(view.get(Node, volume_set.node_id))
+    if not confirmed or not targets.is_intact(view, volume_set):
+        return volume_set
+    return replace(_discarded(volume_set, standby.node_id, new_id), standby=None)
 
 
 def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
@@ -91,5 +108,7 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
         taken_at=report.taken_at,
         freeze_ns=report.freeze_ns,
         since=standby.since,
+        unwanted_since=standby.unwanted_since,
+        unchecked=not report.checked,
     )
     return replace(volume_set, standby=fresh)

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import OldCopyKind, VolumeSet
 from manager.labels import canary
-from manager.labels.definitions import MOVE, VOLUMES
-from manager.labels.volumelabels import volume_names
+from manager.labels.definitions import MOVE, VOLUMES, volume_policy
+from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumesets import loss
 from manager.orchestrator.slots import meets
 from manager.scheduler.decide import rank_nodes
 from manager.spec.peers import has_peer_channel
@@ -22,10 +23,17 @@ def is_ready(node: Node | None) -> bool:
     return node is not None and node.status.state is NodeState.READY
 
 
+def is_intact(view: View, volume_set: VolumeSet) -> bool:
+    """Whether the current copy can be reached, as far as the store knows. Only then may other copies go."""
+    return is_ready(view.get(Node, volume_set.node_id)) and not volume_set.missing
+
+
 def must_move(view: View, volume_set: VolumeSet) -> bool:
     """Whether the set's node is drained, or does not meet the constraints of a member. A paused node keeps its data."""
     node = view.get(Node, volume_set.node_id)
-    if node is None or node.spec.availability == "pause" or next(services_of(view, volume_set), None) is None:
+    if node is None or node.spec.availability == "pause" or volume_set.stays:
+        return False
+    if next(services_of(view, volume_set), None) is None:
         return False
     return node.spec.availability == "drain" or not meets_constraints(view, volume_set, node)
 
@@ -56,6 +64,8 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
     if not has_peer_channel(node):
         return f"node {name} runs a release that cannot copy volumes. Upgrade it"
+    if reason := loss(view, volume_set, volume_set.volumes):
+        return reason
     for service, volume in _other_users(view, volume_set):
         return (
             f"service {service} also uses volume {volume} on node {name}. Give it the label {VOLUMES}={MOVE}, so "
@@ -65,14 +75,14 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
 
 
 def _other_users(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str]]:
-    """Services outside the set that use one of its volumes on its node, or are bound to return there."""
-    members = {member.service for member in volume_set.members}
+    """Services that do not move, but use one of the set's volumes on its node, or are bound to return there."""
+    members = {service.spec.name for service, _ in services_of(view, volume_set) if moves(service.spec.labels)}
     for service in view.all(Service):
         if service.spec.name in members or not service.spec.task_template.container_spec.mounts:
             continue
         tasks = [task for task in view.tasks_of_service(service.id) if may_run(task)]
         slots = {task.slot for task in tasks if task.node_id == volume_set.node_id}
-        if VOLUMES in service.spec.labels:
+        if volume_policy(service.spec.labels):
             slots |= {number for number, slot in service.slots.items() if slot.home == volume_set.node_id}
         for slot in slots:
             yield from ((service.spec.name, name) for name in volume_names(service, slot) if name in volume_set.volumes)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
+from api.types.volumeidentity import VolumeIdentity
 from api.types.volumesets import OldCopy, OldCopyKind, Outcome, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from manager.labels import availability, exclusive
@@ -64,7 +65,7 @@ def _with(volume_set: VolumeSet, **changes: object) -> VolumeSet:
 
 def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
     # The generation names old copies to the second, and must grow also when the clock goes back.
-    latest = max([volume_set.generation, *(old.generation for old in volume_set.old_copies)])
+    latest = max([volume_set.epoch, *(old.generation for old in volume_set.old_copies)])
     transfer = Transfer(
         id=transfer_id,
         kind=kind,
@@ -181,7 +182,7 @@ def failed(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = Fal
     return _ended(replace(volume_set, old_copies=old_copies), error, now, cancelled=cancelled)
 
 
-def finished(view: View, volume_set: VolumeSet, now: int) -> VolumeSet:
+def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIdentity], now: int) -> VolumeSet:
     """The target's copy becomes the current one."""
     transfer = volume_set.transfer
     assert transfer is not None
@@ -189,12 +190,17 @@ def finished(view: View, volume_set: VolumeSet, now: int) -> VolumeSet:
     if transfer.kind is TransferKind.RESTORE and transfer.target == volume_set.node_id:
         old = replace(old, volumes=sorted(transfer.restored))
     if transfer.kind is TransferKind.MOVE:
-        kept = [duration_of(service.spec.labels, KEEP_OLD) for service, _ in services_of(view, volume_set)]
-        old = replace(old, kind=OldCopyKind.MOVED, expires_at=now + max(kept, default=duration_of({}, KEEP_OLD)))
+        times = [duration_of(service.spec.labels, KEEP_OLD) for service, _ in services_of(view, volume_set)]
+        old = replace(old, kind=OldCopyKind.MOVED, expires_at=now + max(times, default=duration_of({}, KEEP_OLD)))
     # A failover consumes the standby copy.
     standby = None if transfer.kind is TransferKind.FAILOVER else volume_set.standby
+    # A restore on the same node leaves the volumes that it does not replace as they are, also the wrong ones.
+    partial = transfer.target == volume_set.node_id and not transfer.adopts
+    kept = {name: each for name, each in volume_set.identities.items() if partial and name not in transfer.restored}
     after = replace(
         volume_set,
+        identities={name: each for name, each in identities.items() if name in volume_set.volumes} | kept,
+        missing={name: wrong for name, wrong in volume_set.missing.items() if name in kept},
         node_id=transfer.target,
         generation=transfer.generation,
         standby=standby,

@@ -44,6 +44,7 @@ from worker.engine.plugins import model as plugins
 from worker.engine.runtime import frames, monitor, process, zygote_link
 from worker.engine.syscalls import mountns
 from worker.engine.volumes import model as volumes
+from worker.engine.volumes import removals
 from worker.volumes import copies
 
 ENGINE_TABLES = {
@@ -58,6 +59,7 @@ ENGINE_TABLES = {
     networks.OVERLAY_SERVICES: OverlayService,
     plugins.TABLE: plugins.PluginRecord,
     volumes.TABLE: volumes.VolumeRecord,
+    removals.TABLE: removals.Removed,
     agent._TASKS: agent.AssignedTask,
     agent._MANAGERS: agent._Managers,
 }

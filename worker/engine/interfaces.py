@@ -13,6 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from api.types.endpoint import EndpointSettings, PortBinding
+from api.types.volumeidentity import VolumeIdentity
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 
@@ -411,6 +412,10 @@ FILLING = ":filling-"
 class Volumes(Protocol):
     async def ensure(self, name: str, driver: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeView:
         """The volume of this name, made if missing; an empty name makes an anonymous volume."""
+        ...
+
+    def require_identities(self, expected: Mapping[str, VolumeIdentity]) -> None:
+        """Raises Conflict unless each name has this very volume, or a user has removed that volume."""
         ...
 
     async def mount(self, name: str, holder: str, how: Mapping[str, str] | None = None) -> Path:

@@ -239,6 +239,8 @@ class EngineAdapter:
         await to_its_end(self._create(task, body, image_id))
 
     async def _create(self, task: Task, body: CreateBody, image_id: str) -> None:
+        if task.volumes:
+            self._volumes.require_identities(task.volumes)
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
             secret_paths = [target_path(kind, target) for kind, _, _, target in used(task.spec.container_spec)]

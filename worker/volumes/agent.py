@@ -22,8 +22,8 @@ from worker.agent.agent import Agent
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
 from worker.peers.stream import PeerStream
-from worker.volumes.backups import TEMPORARY
-from worker.volumes.copies import STANDBY
+from worker.volumes.copies import STANDBY, TEMPORARY
+from worker.volumes.inventory import InventoryReporter
 from worker.volumes.jobs import RETRY_S, Jobs, is_old, message_of
 from worker.volumes.node import NodeVolumes
 from worker.volumes.source import Source, permits
@@ -50,11 +50,13 @@ class VolumeAgent:
         self._agent = agent
         self._peers = peers
         self._jobs = Jobs(node_id, volumes.local, volumes.copies, volumes.backups, peers, self._report, pull)
+        self._inventory = InventoryReporter(volumes.local, self._report)
         self._orders = VolumeOrders()
         self._changed = asyncio.Event()
         self._owner = TaskOwner("volumes")
         self._running: dict[Hashable, asyncio.Task[None]] = {}
         self._finishing: dict[str, asyncio.Event] = {}
+        """By order ID: a transfer may take its last step, or a backup has its turn."""
         self._sources: dict[str, Source] = {}
         """By the ID of a `ServeOrder`."""
 
@@ -64,22 +66,27 @@ class VolumeAgent:
         self._peers.serve(QUERY, self._serve_query)
         self._agent.volume_orders = self._follow
         store.check_mount = self._check_mount
+        store.on_change = self._inventory.wake
+        self._owner.supervise(self._inventory.run, name="inventory", on_failure=OnFailure.RESTART)
         try:
             await asyncio.Event().wait()
         finally:
             self._agent.volume_orders = lambda orders: None
             store.check_mount = lambda record: None
+            store.on_change = lambda: None
             await self._owner.close()
 
     def _follow(self, orders: VolumeOrders) -> None:
         self._orders = orders
         self._changed.set()
         self._changed = asyncio.Event()
-        self._finishing = {each.id: self._finishing.get(each.id) or asyncio.Event() for each in orders.transfers}
+        self._inventory.follow(orders)
         self._sources = {each.id: self._sources.get(each.id) or Source(self._volumes.local) for each in orders.serve}
-        for order in orders.transfers:
-            if order.phase is Phase.FINISHING:
-                self._finishing[order.id].set()
+        due = {each.id: each.phase is Phase.FINISHING for each in orders.transfers}
+        due |= {each.id: not each.wait for each in orders.backups}
+        self._finishing = {order_id: self._finishing.get(order_id) or asyncio.Event() for order_id in due}
+        for order_id in filter(due.get, due):
+            self._finishing[order_id].set()
         wanted = self._wanted(orders)
         for key in self._running.keys() - wanted.keys():
             self._running.pop(key).cancel()
@@ -94,7 +101,7 @@ class VolumeAgent:
             wanted[transfer.id, *transfer.volumes] = partial(jobs.transfer, transfer, self._finishing[transfer.id])
         wanted |= {key(each): partial(jobs.standby, each) for each in orders.standbys if each.source is not None}
         wanted |= {key(each): partial(jobs.set_aside, each) for each in orders.set_aside}
-        wanted |= {each.id: partial(jobs.back_up, each) for each in orders.backups}
+        wanted |= {each.id: partial(jobs.back_up, each, self._finishing[each.id]) for each in orders.backups}
         wanted |= {("unused", each): partial(jobs.watch_unused, each, names) for each, names in orders.unused.items()}
         named = {each.id for each in orders.transfers}
         named |= {f"{STANDBY}{each.set_id}" for each in orders.standbys}

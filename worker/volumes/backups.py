@@ -1,4 +1,4 @@
-"""Backups and restores on this node, with or without a swarm.
+"""Backups on this node, with or without a swarm.
 
 A backup first makes a local copy, and freezes the containers only while the last changes are copied. restic then reads
 that copy for as long as it needs.
@@ -11,32 +11,42 @@ import hashlib
 import logging
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import NamedTuple
 
-from api.errors import Conflict, NotFound, ShoalError, Unavailable
-from api.types.volumeorders import BackupOrder, Repository, ServeOrder, VolumeReport
-from api.types.volumepeers import Mode, RestoreOrder, Snapshot
-from api.wire.volumenames import old_copy_name
-from base import faultpoint
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
+from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
+from api.types.volumepeers import Mode, Snapshot
 from base.ids import swarm_id
-from base.supervise import to_its_end
-from worker.engine.volumes.model import VolumeRecord
+from base.locks import KeyedLocks
+from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
 from worker.volumes.copies import Copies
-from worker.volumes.filesystems import flush, has_reflinks, require_space
-from worker.volumes.local import OLD_COPY_LABEL, LocalVolumes
+from worker.volumes.filesystems import has_reflinks
+from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
-from worker.volumes.restic import Restic
+from worker.volumes.repositories import KnownRepositories
+from worker.volumes.restic import Locked, Restic
+from worker.volumes.restores import download
 from worker.volumes.source import Source
 
 log = logging.getLogger(__name__)
 
 COMMAND_S = 3600.0
-SNAPSHOT_LABEL = "shoal.backup.snapshot"
-TEMPORARY = ("backup-", "restore-")
-"""The copies of backups and restores. No order names them."""
+AT_ONCE = 2
+
+
+async def _nothing(*_: object) -> None:
+    pass
+
+
+class Observer(NamedTuple):
+    copying: Callable[[Replica], None] = lambda _: None
+    await_turn: Callable[[], Awaitable[None]] = _nothing
+    """Returns when no other backup of the swarm uses the repository."""
+    waiting: Callable[[str], Awaitable[None]] = _nothing
+    """Gets the description of a lock, and an empty text when that has gone."""
 
 
 class Backups:
@@ -44,40 +54,111 @@ class Backups:
         self._local = local
         self._copies = copies
         self._cache = cache
+        self._known = KnownRepositories(cache / "repositories.json")
+        self._slots = asyncio.Semaphore(AT_ONCE)
+        self._repositories = KeyedLocks()
 
-    async def back_up(self, order: BackupOrder, copying: Callable[[Replica], None] = lambda _: None) -> VolumeReport:
+    async def run(self, order: BackupOrder, observer: Observer | None = None) -> VolumeReport:
         """Raises the reason if no snapshot was made. The report has an error if only the retention failed."""
-        restic = Restic(order.repository, self._cache)
+        observer = observer or Observer()
+        restic = Restic(order.repository, self._cache, observer.waiting)
+        async with self._slots:
+            return await (self._check if order.check else self._back_up)(order, restic, observer)
+
+    async def _check(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
+        await observer.await_turn()
+        self._known.check(order, await restic.find())
+        await restic.check()
+        async with self._copies.temporary(f"restore-{swarm_id()}") as directory:
+            await download(restic, order.check, None, directory)
+        log.info("backup checked name=%s snapshot=%s", order.name, order.check)
+        return VolumeReport(id=order.id, done=True)
+
+    async def _back_up(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
+        self._local.store.require_identities(order.identities)
         missing = [name for name in order.volumes if self._local.store.find(name) is None]
-        if missing or not order.volumes:
+        if missing or not (order.volumes or order.binds):
             raise NotFound(f"volume {', '.join(missing)} does not exist on node {socket.gethostname()}")
-        await restic.open(create=True)
-        # The same path each time, by which restic finds the snapshot before.
-        copy_id = f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
-        serve = ServeOrder(id=order.id, peer="", volumes=order.volumes, max_freeze_ns=order.max_freeze_ns)
-        async with self._temporary(copy_id) as directory:
-            source = Source(self._local)
-            replica = Replica(directory, order.id, lambda: source.connect(serve), self._local.store.owner)
-            if await asyncio.to_thread(has_reflinks, directory):
-                replica.originals = {name: source.tree(name) for name in order.volumes}
-            copying(replica)
-            await replica.describe()
-            await replica.converge(durable=False)
-            if order.command:
-                await self._run_command(order)
-                await replica.run_pass(Mode.LIVE)  # what the command wrote is not copied during the freeze
-            taken_at = time.time_ns()
-            freeze_ns = (await replica.run_pass(Mode.FROZEN)).freeze_ns
-            snapshot = await restic.back_up(directory, order.volumes, order.name, order.owner, taken_at)
-        error = ""
+        source = Source(self._local, await self._bind_directories(order), order.container_id)
+        repository_id = await restic.find()
+        self._known.check(order, repository_id)  # before anything is frozen
+        # The same path each time, so that plain restic groups the snapshots.
+        async with self._copies.temporary(
+            f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
+        ) as directory:
+            replica, contents, freeze_ns = await self._copy(order, source, directory, observer)
+            await observer.await_turn()
+            async with self._repositories.of(order.repository.location):
+                repository_id = repository_id or await restic.find() or await restic.create()
+                snapshot = await restic.back_up(directory, contents)
+        await self._known.remember(order.repository.location, repository_id)
+        notices, error = _notices(replica), ""
         try:
-            await restic.forget(order.name, order.owner, order.keep)
+            async with self._repositories.of(order.repository.location):
+                await restic.forget(order.name, order.owner, contents.data, order.keep)
+        except Locked as lock:
+            notices.append(f"old snapshots are removed with a later backup: {lock.message}")
         except ShoalError as failure:
             error = f"snapshot {snapshot} was made, but old ones were not removed: {failure.message}"
         log.info("backup finished name=%s snapshot=%s", order.name, snapshot)
         return VolumeReport(
-            id=order.id, done=True, error=error, snapshot=snapshot, taken_at=taken_at, freeze_ns=freeze_ns
+            id=order.id,
+            done=True,
+            error=error,
+            notice="; ".join(notices),
+            snapshot=snapshot,
+            repository_id=repository_id,
+            taken_at=contents.time,
+            freeze_ns=freeze_ns,
         )
+
+    async def _copy(
+        self, order: BackupOrder, source: Source, directory: Path, observer: Observer
+    ) -> tuple[Replica, Snapshot, int]:
+        """The copy, a description of it, and the length of the freeze in ns."""
+        serve = ServeOrder(
+            id=order.id, peer="", volumes=order.volumes, max_freeze_ns=order.max_freeze_ns, identities=order.identities
+        )
+        replica = Replica(directory, order.id, lambda: source.connect(serve), self._local.store.owner)
+        if await asyncio.to_thread(has_reflinks, directory):
+            device = directory.stat().st_dev
+            trees = {name: source.tree(name) for name in order.volumes}
+            replica.originals = {name: tree for name, tree in trees.items() if tree.stat().st_dev == device}
+        observer.copying(replica)
+        await replica.describe()
+        await replica.converge(durable=False)
+        if order.command:
+            await self._run_command(order)
+            await replica.run_pass(Mode.LIVE)  # what the command wrote is not copied during the freeze
+        taken_at = time.time_ns()
+        freeze_ns = (await replica.run_pass(Mode.FROZEN)).freeze_ns
+        # A host directory has no record, so only its node and path tell it from another one.
+        origins = [f"{each.name} {each.created_ns}" for each in replica.volumes]
+        origins += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
+        snapshot = Snapshot(
+            id="",
+            name=order.name,
+            time=taken_at,
+            volumes=sorted(replica.summaries),
+            owner=order.owner,
+            node=socket.gethostname(),
+            data=hashlib.sha256("\0".join(sorted(origins)).encode()).hexdigest()[:16],
+            files=sum(each.files for each in replica.summaries.values()),
+            size=sum(each.size for each in replica.summaries.values()),
+            digests={name: each.digest for name, each in replica.summaries.items()},
+        )
+        return replica, snapshot, freeze_ns
+
+    async def _bind_directories(self, order: BackupOrder) -> dict[str, Path]:
+        found = {}
+        for name, path in order.binds.items():
+            check_name(name)
+            found[name] = await pathcalls.run(path, Path(path).resolve)
+            if not await pathcalls.run(path, found[name].is_dir):
+                raise NotFound(f"the bind mount's source {path} is not a directory on node {socket.gethostname()}")
+            if self._local.store.root.resolve().is_relative_to(found[name]):
+                raise InvalidArgument(f"the bind mount's source {path} contains Shoal's data root")
+        return found
 
     async def _run_command(self, order: BackupOrder) -> None:
         if not order.container_id:
@@ -88,53 +169,10 @@ class Backups:
         except TimeoutError:
             raise Unavailable(f"the backup command did not finish in {COMMAND_S:g} s") from None
 
-    @asynccontextmanager
-    async def _temporary(self, copy_id: str) -> AsyncIterator[Path]:
-        async with self._copies.locks.of(copy_id):
-            try:
-                directory = self._copies.side(copy_id)
-                directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                yield directory
-            finally:
-                await to_its_end(self._copies.remove(copy_id))
 
-    async def snapshots(self, repository: Repository) -> list[Snapshot]:
-        restic = Restic(repository, self._cache)
-        await restic.open()
-        return await restic.snapshots()
-
-    async def restore(self, repository: Repository, order: RestoreOrder) -> list[str]:
-        """The new volumes appear only when they are complete. Returns the names of volumes that were set aside."""
-        restic, store, now = Restic(repository, self._cache), self._local.store, time.time_ns()
-        for name in (*order.names, *order.names.values()):
-            check_name(name)
-        self._copies.require_free_names(order.names.values(), now)
-        if order.replace:
-            self._local.existing(order.names)
-            await self._local.require_unused(order.names)
-        await restic.open()
-        async with self._temporary(f"restore-{swarm_id()}") as directory:
-            require_space(directory, await restic.size(order.snapshot))
-            await restic.restore(order.snapshot, list(order.names), directory)
-            for name in order.names:
-                if (directory / name).is_symlink() or not (directory / name).is_dir():
-                    raise NotFound(f"snapshot {order.snapshot} has no volume {name}")
-            await flush(directory)
-            faultpoint.reach("copy.restored")
-            for name, new in order.names.items():
-                record = VolumeRecord(name=new, labels={SNAPSHOT_LABEL: order.snapshot}, created_ns=now, generation=now)
-                await to_its_end(store.install(record, directory / name))
-        return await to_its_end(replace_volumes(self._local, order.names, now + 1)) if order.replace else []
-
-
-async def replace_volumes(local: LocalVolumes, restored: dict[str, str], generation: int) -> list[str]:
-    """Give restored volumes their original names. Idempotent. Returns the new names of the volumes that had them."""
-    set_aside = []
-    for name, new in restored.items():
-        existing, source = local.store.find(name), local.store.find(new)
-        labels = (existing or source or VolumeRecord(name=name)).labels
-        if existing is not None and existing.generation != generation:
-            set_aside.append(old_copy_name(name, generation))
-            await local.rename(name, set_aside[-1], generation, {OLD_COPY_LABEL: name})
-        await local.rename(new, name, generation, labels)
-    return set_aside
+def _notices(replica: Replica) -> list[str]:
+    notices = [f"{replica.repaired}, and was repaired"] if replica.repaired else []
+    links = [f"{name}/{path}" for name, each in replica.summaries.items() for path in each.binary_links]
+    if links:
+        notices.append(f"the target of the link {links[0]!r} is not UTF-8, which older releases of restic change")
+    return notices

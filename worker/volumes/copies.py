@@ -10,13 +10,15 @@ import asyncio
 import logging
 import re
 import socket
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import msgspec
 
 from api.errors import Conflict, InvalidArgument
 from api.types.base import Record
+from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo
 from api.wire.volumenames import old_copy_name
 from base import faultpoint
@@ -26,13 +28,14 @@ from base.supervise import to_its_end
 from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.store import VolumeStore
-from worker.volumes.local import OLD_COPY_LABEL
 
 log = logging.getLogger(__name__)
 
 DIRECTORY = ".copies"
 COMPLETE = "complete.json"
 STANDBY = "standby-"
+TEMPORARY = ("backup-", "restore-")
+"""The copies of backups and restores. No order names them."""
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
 
 
@@ -43,6 +46,10 @@ class Complete(Record, frozen=True, kw_only=True):
     freeze_ns: int = 0
     generation: int = 0
     """Of the set when the copy was made."""
+    checked: bool = False
+    """The checksums of both sides agreed."""
+    repaired: str = ""
+    """A difference that a check found while the copy was made."""
 
 
 class Copies:
@@ -60,6 +67,16 @@ class Copies:
             raise InvalidArgument(f"invalid copy name {copy_id!r}")
         self._root.mkdir(mode=0o700, exist_ok=True)
         return self._root / copy_id / side
+
+    @asynccontextmanager
+    async def temporary(self, copy_id: str) -> AsyncIterator[Path]:
+        async with self.locks.of(copy_id):
+            try:
+                directory = self.side(copy_id)
+                directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+                yield directory
+            finally:
+                await to_its_end(self.remove(copy_id))
 
     def complete(self, copy_id: str) -> Complete | None:
         try:
@@ -82,7 +99,7 @@ class Copies:
             if (record := self._store.find(name)) is not None and record.generation != generation:
                 raise Conflict(
                     f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
-                    f"If it is not needed, run there: docker volume rm {name}"
+                    "Look at its content: shoald volume adopt makes it the service's data"
                 )
 
     async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 from api.errors import NotFound, ShoalError
 from api.types.objects import Task
 from api.types.peers import PeerAddress
+from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeReport
 from api.types.volumepeers import READ, Mode
 from api.types.volumesets import Progress, TransferKind
@@ -19,12 +22,15 @@ from api.wire.volumenames import old_copy_name
 from base import diskerrors
 from base.clock import NS
 from base.supervise import alongside, to_its_end
+from worker.engine.containers.dockerpaths import of_dockerd
+from worker.engine.files import pathcalls
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
-from worker.volumes.backups import Backups, replace_volumes
+from worker.volumes.backups import Backups, Observer
 from worker.volumes.copies import STANDBY, Complete, Copies
-from worker.volumes.local import OLD_COPY_LABEL, LocalVolumes
+from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
+from worker.volumes.restores import replace_volumes
 
 log = logging.getLogger(__name__)
 
@@ -106,6 +112,7 @@ class Jobs:
             except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
                 await self._report(VolumeReport(id=order.id, error=message_of(error)))
                 return
+            complete = self._copies.complete(copy_id) if order.kind is TransferKind.MOVE else None
             while True:  # some volumes may be installed, so only going on is safe
                 try:
                     await self._install(order, copy_id)
@@ -114,7 +121,9 @@ class Jobs:
                     retrying = order.kind is not TransferKind.MOVE  # a move's source still has everything
                     await self._report(VolumeReport(id=order.id, error=message_of(error), retrying=retrying))
                     await asyncio.sleep(WATCH_S)
-        await self._report(VolumeReport(id=order.id, done=True))
+        identities = {name: found for name in order.volumes if (found := self._local.store.identity(name))}
+        notice = complete.repaired if complete is not None else ""
+        await self._report(VolumeReport(id=order.id, done=True, identities=identities, notice=notice))
 
     def _has_begun(self, order: TransferOrder) -> bool:
         """Whether an earlier run of this job has installed or renamed a volume."""
@@ -134,9 +143,14 @@ class Jobs:
                         await live
             await replica.run_pass(Mode.FINAL)
         await replica.flush()
-        await self._copies.mark_complete(order.id, Complete(side="a", volumes=replica.volumes))
+        await self._copies.mark_complete(
+            order.id, Complete(side="a", volumes=replica.volumes, repaired=replica.repaired)
+        )
 
     async def _catch_up(self, order: TransferOrder, replica: Replica) -> None:
+        for path in order.binds:
+            if not of_dockerd(path) and not await pathcalls.run(path, partial(os.path.lexists, path)):
+                raise NotFound(f"node {socket.gethostname()} lacks {path}, which the service mounts")
         await replica.describe()
         for task in order.images:
             with suppress(ShoalError, TimeoutError):  # the task reports what it cannot get
@@ -156,7 +170,9 @@ class Jobs:
                 raise NotFound(f"the restored volume {missing[0]} does not exist on node {socket.gethostname()}")
             self._local.existing(order.restored)
             await self._local.require_unused([*order.restored, *order.restored.values()])
-            if order.source.node_id == self._node_id:
+            if order.adopts and not order.restored and not any(map(self._local.store.identity, order.volumes)):
+                raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
+            if order.adopts or order.source.node_id == self._node_id:
                 return
         else:
             complete = self._copies.complete(copy_id)
@@ -178,18 +194,25 @@ class Jobs:
         copy_id = f"{STANDBY}{order.set_id}"
         async with self._copies.locks.of(copy_id):
             replicas = {side: self._replica(copy_id, side, order.set_id, order.source) for side in "ab"}
-            failures = 0
+            failures, refreshed = 0, False
             while True:
                 try:
                     if (last := self._copies.complete(copy_id)) is not None and not failures:
                         done = VolumeReport(
-                            id=order.set_id, done=True, taken_at=last.taken_at, freeze_ns=last.freeze_ns
+                            id=order.set_id,
+                            done=True,
+                            taken_at=last.taken_at,
+                            freeze_ns=last.freeze_ns,
+                            checked=last.checked,
+                            notice=last.repaired if refreshed else "",
                         )
                         await self._report(done)
-                        if last.generation == order.generation:
+                        # A copy of release 0.2.0 may be wrong, so it does not wait for the interval.
+                        if last.generation == order.generation and (last.checked or refreshed):
                             age_ns = max(time.time_ns() - last.taken_at, 0)
                             await asyncio.sleep(max(order.interval_ns - age_ns, 0) / NS)
                     await self._refresh(order, copy_id, replicas)
+                    refreshed = True
                     failures = 0
                 except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
                     failures += 1
@@ -208,7 +231,7 @@ class Jobs:
             taken_at = time.time_ns()
             result = await replica.run_pass(Mode.FROZEN)
             await replica.flush()
-        if last is not None and last.generation == order.generation and _lost_a_volume(last, replica):
+        if last is not None and _lost_a_volume(last, replica):
             await self._copies.install(copy_id, last, last.taken_at, as_old=True)
         complete = Complete(
             side=side,
@@ -216,7 +239,10 @@ class Jobs:
             taken_at=taken_at,
             freeze_ns=result.freeze_ns,
             generation=order.generation,
+            checked=replica.checked,
+            repaired=replica.repaired,
         )
+        replica.repaired = ""
         await self._copies.mark_complete(copy_id, complete)
 
     # --- old copies -----------------------------------------------------------------------------------------------
@@ -260,11 +286,23 @@ class Jobs:
 
     # --- backups --------------------------------------------------------------------------------------------------
 
-    async def back_up(self, order: BackupOrder) -> None:
+    async def back_up(self, order: BackupOrder, turn: asyncio.Event) -> None:
+        """`turn`: set when the leader lets this run use the repository."""
         replicas: list[Replica] = []
+
+        async def await_turn() -> None:
+            if not turn.is_set():
+                progress = replicas[0].progress if replicas else Progress()
+                await self._report(VolumeReport(id=order.id, ready=True, progress=progress))
+                await turn.wait()
+
+        async def show(text: str) -> None:
+            progress = replicas[0].progress if replicas else Progress()  # without it, a leader of 0.2.0 ends the run
+            await self._report(VolumeReport(id=order.id, progress=progress, waiting=text))
+
         try:
             async with self._showing(order.id, lambda: replicas[0].progress if replicas else Progress()):
-                report = await self._backups.back_up(order, replicas.append)
+                report = await self._backups.run(order, Observer(replicas.append, await_turn, show))
         except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
             report = VolumeReport(id=order.id, error=message_of(error))
             log.warning("backup failed name=%s error=%s", order.name, report.error)
@@ -275,6 +313,8 @@ def is_old(record: VolumeRecord, order: SetAsideOrder) -> bool:
     """Whether the order means this volume, and not one that has arrived since. Pure."""
     if order.standby_of or record.name not in order.volumes or not record.local or record.options:
         return False
+    if record.claim is not None and record.claim.epoch >= order.generation:
+        return False  # a later leader made it the current copy, and the managers' state has gone back since
     return record.generation == order.generation if order.exact else record.generation < order.generation
 
 

@@ -28,9 +28,10 @@ from worker.volumes import filesystems
 
 log = logging.getLogger(__name__)
 
-OLD_COPY_LABEL = "shoal.volumes.old-copy-of"
 _GUARD = Path(__file__).with_name("thawguard.py")
 _GUARD_SLACK_S = 2.0
+_EXEC_WAIT_MS = 2000
+"""An exec that is just starting would fail in a paused container."""
 _OUTPUT_BYTES = 400
 
 
@@ -158,11 +159,21 @@ class LocalVolumes:
     async def _freeze(self, container_id: str) -> None:
         self._frozen.mkdir(exist_ok=True)
         (self._frozen / container_id).touch()
+        container = self._containers.get(container_id)
+        container.thawed.clear()
+        for _ in range(_EXEC_WAIT_MS):
+            if not container.launching_execs:
+                break
+            await asyncio.sleep(0.001)
         await self._containers.pause(container_id)
 
     async def _thaw(self, container_id: str) -> None:
         with suppress(NotFound, Conflict):  # it has ended, or was unpaused
-            await self._containers.unpause(container_id)
+            container = self._containers.get(container_id)
+            try:
+                await self._containers.unpause(container_id)
+            finally:
+                container.thawed.set()
         (self._frozen / container_id).unlink(missing_ok=True)
 
     async def thaw_leftovers(self) -> None:

@@ -9,9 +9,10 @@ from pathlib import Path
 
 from api.errors import Internal, ShoalError, Upstream
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
-from worker.volumes.backups import TEMPORARY, Backups
-from worker.volumes.copies import Copies
+from worker.volumes.backups import Backups
+from worker.volumes.copies import TEMPORARY, Copies
 from worker.volumes.local import LocalVolumes
+from worker.volumes.restores import Restores
 
 log = logging.getLogger(__name__)
 
@@ -25,6 +26,7 @@ class NodeVolumes:
         self.local = local
         self.copies = Copies(local.store)
         self.backups = Backups(local, self.copies, cache)
+        self.restores = Restores(local, self.copies, cache)
 
     async def clean_up(self, *, in_swarm: bool) -> None:
         """Remove what a crash has left, and outside a swarm give up all copies."""
@@ -42,18 +44,18 @@ class NodeVolumes:
     async def answer(self, query: Query) -> QueryResult:
         try:
             if query.backup is not None:
-                report = await self.backups.back_up(query.backup)
+                report = await self.backups.run(query.backup)
                 if report.error:
                     raise Upstream(report.error)
                 made = Snapshot(
                     id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
                 )
-                return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns)
+                return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
             if query.repository is None:
                 return QueryResult(volumes=await self._volumes(sizes=query.sizes))
             if query.restore is not None:
-                return QueryResult(set_aside=await self.backups.restore(query.repository, query.restore))
-            return QueryResult(snapshots=await self.backups.snapshots(query.repository))
+                return QueryResult(set_aside=await self.restores.restore(query.repository, query.restore))
+            return QueryResult(snapshots=await self.restores.snapshots(query.repository))
         except OSError as error:
             raise Internal(f"failed to access the volumes: {error}") from error
 

@@ -54,6 +54,8 @@ class Replica:
         self.volumes: list[VolumeInfo] = []
         self.summaries: dict[str, Summary] = {}
         """As of the last pass."""
+        self.checked = False
+        """The last pass ended with equal checksums."""
         self.repaired = ""
         """Describes the last difference that a check found and a pass corrected."""
 
@@ -134,7 +136,8 @@ class Replica:
                 await self._receive(stream, volume.name, watch, live=live, indexed=manifest.indexed)
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
-        await self._check(watch, compare=manifest.indexed and not live)
+        self.checked = manifest.indexed and not live
+        await self._check(watch, compare=self.checked)
         self.volumes, self._copied = manifest.volumes, self._total
         self._read_at = time.monotonic() if reread else self._read_at
         return result

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
@@ -18,6 +19,8 @@ from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.wire import backups
 from base.clock import NS, parse_time
+from base.supervise import alongside
+from base.text import whole
 from worker.engine.files import pathcalls
 from worker.volumes import programs
 
@@ -27,10 +30,13 @@ TAG = "shoal"
 LOCK_WAIT_S = 35 * 60
 """restic takes another host's lock for stale after 30 minutes."""
 LOCK_RETRY_S = 5.0
+LOCKING_S = 30.0
 OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
+_DIGEST = "sha256."
 _LOCKED = "repository is already locked"
 _MISSING = "Is there a repository at the following location?"
+_WRONG_PASSWORD = "wrong password or no key found"
 _NO_SESSION = "unable to start the sftp session"
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
 
@@ -40,98 +46,145 @@ class _Snapshot(msgspec.Struct):
     time: str
     hostname: str = ""
     paths: list[str] = []
+    tags: list[str] = []
+
+
+class _Config(msgspec.Struct):
+    id: str
 
 
 class _Summary(msgspec.Struct):
     snapshot_id: str = ""
     total_size: int = 0
+    total_files_processed: int = 0
+
+
+class Locked(Upstream):
+    """Another restic has a lock in the repository, or has left one."""
 
 
 class Restic:
-    def __init__(self, repository: Repository, cache: Path) -> None:
-        """Raises InvalidArgument for an invalid location or invalid credentials, NotSupported without restic."""
+    def __init__(
+        self, repository: Repository, cache: Path, waiting: Callable[[str], Awaitable[None]] | None = None
+    ) -> None:
+        """Raises InvalidArgument for an invalid location or invalid credentials, NotSupported without restic.
+
+        `waiting`: gets the description of a lock that holds up a command, and an empty text afterwards.
+        """
         backups.check_location(repository.location)
         programs.require("restic")
         self._location = repository.location
         self._credentials = backups.parse_credentials(repository.credentials)
+        self._earlier_credentials = backups.earlier_reading(repository.credentials)
         self._cache = cache
+        self._show = waiting
 
-    async def open(self, *, create: bool = False) -> None:
+    async def open(self) -> None:
         """Raises Upstream with restic's reason."""
+        if await self.find() is None:
+            raise Upstream(f"failed to open backup repository {self._location}: there is no repository")
+
+    async def find(self) -> str | None:
+        """The ID of the repository; None if there is none. Raises Upstream with restic's reason."""
         # A directory is never created: its file system may just not be mounted.
         if self._location.startswith("/") and not await pathcalls.run(self._location, Path(self._location).is_dir):
             raise InvalidArgument(f"backup directory {self._location} does not exist on node {socket.gethostname()}")
+        code, data, errors = await self._briefly(["cat", "config", "--no-lock"])
+        if code and _WRONG_PASSWORD in errors and self._earlier_credentials is not None:
+            self._credentials, self._earlier_credentials = self._earlier_credentials, None
+            return await self.find()
+        if code and _MISSING not in errors:
+            raise self._not_opened(errors)
+        return None if code else _decoded(data, _Config).id
+
+    async def create(self) -> str:
+        """Returns the ID of the new repository."""
+        code, _, errors = await self._briefly(["init"])
+        if code or (found := await self.find()) is None:
+            raise self._not_opened(errors)
+        return found
+
+    async def _briefly(self, words: Sequence[str]) -> tuple[int, bytes, str]:
         try:
             async with asyncio.timeout(OPEN_S):
-                code, _, errors = await self._attempt(["cat", "config", "--no-lock"], None)
-                if code and create and _MISSING in errors:
-                    code, _, errors = await self._attempt(["init"], None)
+                return await self._attempt(words, None)
         except TimeoutError:
             raise Upstream(f"backup repository {self._location} did not respond in {OPEN_S:g} s") from None
-        if code:
-            # restic often exits before it has passed on ssh's own reason.
-            hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
-            reason = programs.first_lines("\n".join(line for line in errors.splitlines() if "@@@" not in line))
-            raise Upstream(f"failed to open backup repository {self._location}: {reason}{hint}")
 
-    async def back_up(self, directory: Path, volumes: Sequence[str], name: str, owner: str, taken_at: int) -> str:
-        """Each volume becomes a top-level directory of the snapshot. Returns its ID."""
-        time = f"{datetime.fromtimestamp(taken_at // NS, UTC):%Y-%m-%d %H:%M:%S}"
-        options = ["--json", "--quiet", f"--host={name}", f"--tag={_tags(owner)}", f"--time={time}"]
-        data = await self._run(["backup", *options, "--", *volumes], directory)
+    def _not_opened(self, errors: str) -> Upstream:
+        # restic often exits before it has passed on ssh's own reason.
+        hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
+        reason = programs.first_lines("\n".join(line for line in errors.splitlines() if "@@@" not in line))
+        return Upstream(f"failed to open backup repository {self._location}: {reason}{hint}")
+
+    async def back_up(self, directory: Path, contents: Snapshot) -> str:
+        """Each volume becomes a top-level directory of the snapshot. Returns its ID.
+
+        `--force` reads every file: otherwise restic takes the content of the last snapshot where the attributes match.
+        """
+        time = f"{datetime.fromtimestamp(contents.time // NS, UTC):%Y-%m-%d %H:%M:%S}"
+        facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
+        facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
+        tags = ",".join([_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())])
+        options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
+        data = await self._run(["backup", *options, "--", *contents.volumes], directory)
         summary = _decoded(data.strip().rpartition(b"\n")[2], _Summary)
         if not summary.snapshot_id:
             raise Internal("restic did not report a snapshot")
+        if summary.total_files_processed != contents.files:
+            raise Internal(f"restic stored {summary.total_files_processed} of {contents.files} files")
         return summary.snapshot_id[:8]
 
-    async def forget(self, name: str, owner: str, keep: Mapping[str, int]) -> None:
-        """Only this owner's snapshots: a new swarm with empty volumes must not displace those that it needs."""
+    async def forget(self, name: str, owner: str, data: str, keep: Mapping[str, int]) -> None:
+        """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
+        data. Raises Locked, and does not wait."""
         if keep:
             rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in backups.RETENTION_UNITS]
-            selection = ["--group-by=host", f"--host={name}", f"--tag={_tags(owner)}"]
-            await self._run(["forget", "--quiet", "--prune", *selection, *rules])
+            selection = ["--group-by=host", f"--host={name}", f"--tag={_tags(owner, data)}"]
+            await self._run(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
+
+    async def check(self) -> None:
+        await self._run(["check", "--quiet"])
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
         found = _decoded(await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[_Snapshot])
-        snapshots = [
-            Snapshot(
-                id=each.id[:8],
-                name=each.hostname,
-                time=parse_time(each.time),
-                volumes=sorted(PurePosixPath(path).name for path in each.paths),
-            )
-            for each in found
-        ]
-        return sorted(snapshots, key=lambda each: each.time)
+        return sorted(map(_described, found), key=lambda each: each.time)
 
     async def size(self, snapshot: str) -> int:
         return _decoded(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), _Summary).total_size
 
     async def restore(self, snapshot: str, volumes: Sequence[str], directory: Path) -> None:
         selected = [f"--include=/{name}" for name in volumes]
-        code, _, errors = await self._waiting(
-            ["restore", "--quiet", "--target=.", *selected, "--", snapshot], directory
-        )
+        words = ["restore", "--quiet", "--no-lock", "--target=.", *selected, "--", snapshot]
+        code, _, errors = await self._attempt(words, directory)
         if code or "ignoring error" in errors:  # old releases of restic exit with 0 then
             raise Upstream(f"restic restore failed: {programs.first_lines(errors)}")
 
-    async def _run(self, words: Sequence[str], directory: Path | None = None) -> bytes:
-        code, data, errors = await self._waiting(words, directory)
+    async def _run(self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S) -> bytes:
+        """`wait_s`: for another lock."""
+        loop = asyncio.get_running_loop()
+        deadline, lock = loop.time() + wait_s, ""
+        code, data, errors = await self._attempt(words, directory)
+        while code and _LOCKED in errors:
+            if lock and loop.time() > deadline:
+                raise Locked(lock)
+            await asyncio.sleep(LOCK_RETRY_S if lock else 0)
+            lock = _lock_in(errors)
+            if wait_s and self._show is not None:
+                await self._show(lock)
+            await self._attempt(["unlock"], None)  # removes only stale locks
+            async with alongside(self._running_again(wait_s)):
+                code, data, errors = await self._attempt(words, directory)
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data
 
-    async def _waiting(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
-        loop = asyncio.get_running_loop()
-        deadline, pause_s = loop.time() + LOCK_WAIT_S, 0.0
-        while True:
-            code, data, errors = await self._attempt(words, directory)
-            if not code or _LOCKED not in errors or loop.time() > deadline:
-                return code, data, errors
-            await asyncio.sleep(pause_s)
-            await self._attempt(["unlock"], None)  # removes only stale locks
-            pause_s = LOCK_RETRY_S
+    async def _running_again(self, wait_s: float) -> None:
+        """A command that still runs after this time has got its lock."""
+        await asyncio.sleep(LOCKING_S)
+        if wait_s and self._show is not None:
+            await self._show("")
 
     async def _attempt(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
@@ -161,8 +214,34 @@ class Restic:
         return options
 
 
-def _tags(owner: str) -> str:
-    return f"{TAG},owner={owner}"
+def _tags(owner: str, data: str) -> str:
+    return f"{TAG},owner={owner},data={data}"
+
+
+def _described(snapshot: _Snapshot) -> Snapshot:
+    tags = {name: value for name, _, value in (tag.partition("=") for tag in snapshot.tags)}
+    files, size = (whole(tags.get(name, "")) for name in ("files", "size"))
+    return Snapshot(
+        id=snapshot.id[:8],
+        name=snapshot.hostname,
+        time=parse_time(snapshot.time),
+        volumes=sorted(PurePosixPath(path).name for path in snapshot.paths),
+        owner=tags.get("owner", ""),
+        node=tags.get("node", ""),
+        data=tags.get("data", ""),
+        files=-1 if files is None else files,
+        size=-1 if size is None else size,
+        digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
+    )
+
+
+def _lock_in(errors: str) -> str:
+    """Who holds the lock, and since when."""
+    holder = errors[errors.index(_LOCKED) :].splitlines()[0]
+    since = re.search(r"lock was created at ([\d :-]{19})", errors)
+    return (
+        f"the {holder[:300]}{f' since {since[1]} UTC' if since else ''}. A lock without a process expires in 30 minutes"
+    )
 
 
 def _decoded(data: bytes, kind: type[T]) -> T:

@@ -52,6 +52,7 @@ class Source:
         if request.mode is Mode.FROZEN:
             await self._await_turn(order)
         local = self._local
+        local.store.require_identities(order.identities)
         records = local.existing(order.volumes)
         names = [record.name for record in records]
         if order.max_freeze_ns and not records and not self._binds:

@@ -33,9 +33,9 @@ class Watchdog:
     def progress(self, size: int = 0) -> None:
         self._deadline = asyncio.get_running_loop().time() + self._limit_s
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run(self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
         """Cancels the work and raises Unavailable."""
-        self.allow(STALL_S)
+        self.allow(stall_s or STALL_S)
         floor = min(available(self._directory), 0)  # a pass may still free space
         async with alongside(work) as task:
             while not (await asyncio.wait([task], timeout=POLL_S))[0]:

@@ -18,6 +18,8 @@ class SwarmVolumeBackend(Protocol):
 
     async def failover(self, body: TransferBody) -> TransferView: ...
 
+    async def adopt(self, body: TransferBody) -> TransferView: ...
+
     async def transfer(self, transfer_id: str) -> TransferView: ...
 
     async def back_up(self, body: BackupBody) -> list[SnapshotView]: ...
@@ -39,6 +41,9 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     async def failover(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).failover(await read_json(request, TransferBody)))
 
+    async def adopt(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).adopt(await read_json(request, TransferBody)))
+
     async def transfer(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).transfer(request.match_info["id"]))
 
@@ -55,6 +60,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
         Route("GET", "/swarm/volumes", volumes),
         Route("POST", "/swarm/volumes/move", move),
         Route("POST", "/swarm/volumes/failover", failover),
+        Route("POST", "/swarm/volumes/adopt", adopt),
         Route("GET", "/swarm/volumes/transfers/{id}", transfer),
         Route("POST", "/swarm/volumes/backup", back_up, cancellable=True),
         Route("POST", "/swarm/volumes/snapshots", snapshots, cancellable=True),

@@ -3,7 +3,8 @@
 import os
 import stat
 import struct
-from contextlib import asynccontextmanager
+import subprocess
+from contextlib import asynccontextmanager, contextmanager
 
 from api.types.volumeorders import ServeOrder
 from tests.support.volume_store import Heard
@@ -79,3 +80,13 @@ def described(root):
         facts = (info.st_mode, info.st_uid, info.st_gid, info.st_nlink, info.st_rdev, info.st_mtime_ns)
         found[str(path.relative_to(root))] = (facts, xattrs, content)
     return found
+
+
+@contextmanager
+def mounted(directory, *arguments):
+    directory.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["mount", *arguments, directory], check=True)
+    try:
+        yield directory
+    finally:
+        subprocess.run(["umount", "--lazy", directory], check=True)

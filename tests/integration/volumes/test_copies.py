@@ -1,15 +1,13 @@
-"""Copies by the real rsync and restic."""
+"""Copies by the real rsync."""
 
 import mmap
 import os
 import socket
-import subprocess
 
 import pytest
 
-from api.errors import Conflict, Forbidden, InvalidArgument, Upstream
-from api.types.volumeorders import BackupOrder, Repository
-from api.types.volumepeers import Mode, RestoreOrder
+from api.errors import Conflict, Forbidden
+from api.types.volumepeers import Mode
 from base.clock import NS
 from tests.integration.volumes.copies import described, fill, replica_of, volume
 from worker.volumes.copies import Complete
@@ -86,41 +84,3 @@ async def test_another_volume_with_the_name_is_not_overwritten_and_an_unwanted_s
         "data.standby-19700102T000000Z": "copied",
     }
     assert node.copies.ids() == []
-
-
-def order(location, credentials=b"RESTIC_PASSWORD=secret", **more):
-    repository = Repository(location=str(location), credentials=credentials)
-    return BackupOrder(id="run", name="db.1", volumes=["data"], repository=repository, max_freeze_ns=30 * NS, **more)
-
-
-async def test_a_missing_backup_directory_is_not_created(node, tmp_path):
-    await volume(node)
-    with pytest.raises(InvalidArgument, match="does not exist"):
-        await node.backups.back_up(order(tmp_path / "unmounted"))
-    assert not (tmp_path / "unmounted").exists()
-
-
-@pytest.mark.thorough
-async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(node, tmp_path):
-    source, location = await volume(node), tmp_path / "repository"
-    location.mkdir()
-    fill(source)
-    expected = described(source)
-    first = await node.backups.back_up(order(location, owner="old"))
-    (source / "acl").unlink()
-    newest = [await node.backups.back_up(order(location, owner="new", keep={"last": 1})) for _ in range(2)][-1]
-    repository = order(location).repository
-    assert {each.id for each in await node.backups.snapshots(repository)} == {first.snapshot, newest.snapshot}
-    (old,) = await node.backups.restore(
-        repository, RestoreOrder(snapshot=first.snapshot, names={"data": "new"}, replace=True)
-    )
-    assert described(source) == expected
-    assert node.local.store.find("data").labels == {"team": "shop"}
-    assert not (node.local.store.data(old) / "acl").exists()
-    with pytest.raises(Upstream, match="wrong password"):
-        await node.backups.back_up(order(location, b"RESTIC_PASSWORD=other"))
-    subprocess.run(
-        ["restic", "--no-cache", "-q", "-r", location, "check"],
-        env=os.environ | {"RESTIC_PASSWORD": "secret"},
-        check=True,
-    )

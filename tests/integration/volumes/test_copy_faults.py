@@ -6,7 +6,7 @@ import socket
 import stat
 import subprocess
 import sys
-from contextlib import asynccontextmanager, closing, contextmanager
+from contextlib import asynccontextmanager, closing
 
 import pytest
 
@@ -15,7 +15,7 @@ from api.rpc.server import Subject
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
 from base.clock import NS
-from tests.integration.volumes.copies import described, node_in, replica_of, volume
+from tests.integration.volumes.copies import described, mounted, node_in, replica_of, volume
 from tests.releases import V0_2_0, unpack
 from worker.peers.stream import PeerStream
 from worker.volumes import replica as replicas
@@ -41,16 +41,6 @@ def after_rsync(monkeypatch, action):
         action(directory)
 
     monkeypatch.setattr(rsync, "receive", receive)
-
-
-@contextmanager
-def mounted(directory, *arguments):
-    directory.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["mount", *arguments, directory], check=True)
-    try:
-        yield directory
-    finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 @pytest.mark.parametrize("size", [8, 2 * MB])
@@ -167,7 +157,7 @@ async def test_a_pass_that_waits_for_a_named_pipe_ends(node, monkeypatch):
     write = PeerStream.write
 
     async def swap_after_the_list(stream, data):
-        if stream.peer and b"file" in data and sending and (source / "file").is_file():
+        if b"file" in data and sending and (source / "file").is_file():
             (source / "file").unlink()
             os.mkfifo(source / "file")
         await write(stream, data)

@@ -116,7 +116,7 @@ def test_a_task_does_not_start_empty_when_its_node_is_removed(swarm):
     swarm.lose_node(home, power=True)
     swarm.remove_node(home)
     swarm.wait(60)
-    assert "has left the swarm. Run shoald volume failover web" in problems(swarm)
+    assert "has left the swarm. Join the node again, or run shoald volume failover web" in problems(swarm)
     swarm.request("failover")
     swarm.wait(30)
     (new,) = swarm.nodes()
@@ -130,7 +130,7 @@ def test_the_record_ends_with_the_volumes_of_a_removed_service(swarm):
     swarm.run(swarm.control.remove_service("web"))
     swarm.wait(30)
     assert len(swarm.sets()) == 1
-    swarm.disks[home].volumes.clear()
+    swarm.disks[home].remove("data")
     swarm.wait(5)
     assert swarm.sets() == []
 

@@ -8,19 +8,22 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections import Counter
+from copy import deepcopy
 from dataclasses import dataclass, field
 
 from api.errors import Unavailable
 from api.rpc.server import Peer
 from api.types import lease
 from api.types.objects import TaskState
+from api.types.volumeidentity import Claim, Inventory, KnownVolume, VolumeIdentity
 from api.types.volumeorders import TransferRequest, VolumeOrders, VolumeReport
-from api.types.volumesets import Phase, TransferKind, VolumeSet
+from api.types.volumesets import Phase, Progress, TransferKind, VolumeSet
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager import operations as ops
 from tests.simulation.services.scenarios import Scenario
 from worker.engine.volumes.model import VolumeRecord
+from worker.volumes.inventory import claim_for
 from worker.volumes.jobs import is_old
 
 TICK_S = 0.5
@@ -31,15 +34,48 @@ HEARTBEAT_S = 5
 class Volume:
     generation: int = 0
     writes: list[int] = field(default_factory=list)
+    created_ns: int = 0
+    claim: Claim | None = None
+    old_copy_of: str = ""
+
+    def record(self, name: str) -> VolumeRecord:
+        return VolumeRecord(name=name, generation=self.generation, created_ns=self.created_ns, claim=self.claim)
+
+    def copy(self, generation: int) -> Volume:
+        return Volume(generation, list(self.writes), self.created_ns)
 
 
 @dataclass
 class Disk:
     volumes: dict[str, Volume] = field(default_factory=dict)
-    standbys: dict[str, tuple[float, dict[str, list[int]]]] = field(default_factory=dict)
+    standbys: dict[str, tuple[float, dict[str, Volume]]] = field(default_factory=dict)
     orders: VolumeOrders = field(default_factory=VolumeOrders)
     heard_at: float = 0.0
     full: bool = False
+    removed: dict[str, list[VolumeIdentity]] = field(default_factory=dict)
+    reported: VolumeReport | None = None
+
+    def identities(self, names) -> dict[str, VolumeIdentity]:
+        return {name: self.volumes[name].record(name).identity for name in names if name in self.volumes}
+
+    def remove(self, name: str) -> None:
+        """As `docker volume rm`."""
+        self.removed.setdefault(name, []).append(self.volumes.pop(name).record(name).identity)
+
+    def inventory(self):
+        for name in self.orders.released:
+            self.volumes.get(name, Volume()).claim = None
+        for order in self.orders.claims:
+            for name in self.volumes.keys() & order.identities.keys():
+                self.volumes[name].claim = claim_for(self.volumes[name].record(name), order)
+        volumes = {
+            name: KnownVolume(identity=each.record(name).identity, claim=each.claim, old_copy_of=each.old_copy_of)
+            for name, each in self.volumes.items()
+        }
+        seen = {order.claim.set_id: order.version for order in self.orders.claims}
+        inventory = Inventory(volumes=volumes, removed=deepcopy(self.removed), seen=seen)
+        if (report := VolumeReport(id=self.orders.inventory_id, inventory=inventory)) != self.reported:
+            yield report
 
 
 def volumes_of(task):
@@ -73,7 +109,7 @@ class VolumeWorld(Scenario):
     def _check_commit(self, changes) -> None:
         for change in changes:
             old, new = change.old, change.new
-            if change.table == "volumesets" and old and new and old.node_id != new.node_id:
+            if change.table == "volumesets" and old and new and old.transfer and old.node_id != new.node_id:
                 for name in old.volumes if old.transfer.kind is TransferKind.MOVE else ():
                     source, target = (self.disks[each.node_id].volumes.get(name, Volume()) for each in (old, new))
                     assert source.writes == target.writes, f"the move of {name} lost writes"
@@ -91,6 +127,7 @@ class VolumeWorld(Scenario):
                         await self.volumes.report(report, Peer(name, "", "", ""))
                     except Unavailable:
                         break
+                    disk.reported = report if report.inventory is not None else disk.reported
             running = [host.tasks[key] for host in self.machines.values() for key in host.containers]
             slots = Counter((task.service_name, task.slot) for task in running if lease.is_exclusive(task.labels))
             assert max(slots.values(), default=0) <= 1, f"an exclusive slot runs twice: {slots}"
@@ -109,7 +146,8 @@ class VolumeWorld(Scenario):
                         assert each.node_id == name, f"{task.name} starts on {name}, without the current copy"
             self._started.add(task.id)
             for volume in volumes_of(task):
-                disk.volumes.setdefault(volume, Volume()).writes.append(next(self._counter))
+                number = next(self._counter)
+                disk.volumes.setdefault(volume, Volume(created_ns=number)).writes.append(number)
 
     def _in_use(self, name: str, volumes) -> bool:
         host = self.machines[name]
@@ -121,20 +159,24 @@ class VolumeWorld(Scenario):
 
     def _work(self, name: str):
         disk = self.disks[name]
+        yield from disk.inventory()
         for order in disk.orders.transfers:
             yield from self._transfer(name, order)
         for order in disk.orders.standbys:
             serve = order.source and self._serves(order.source.node_id, order.set_id, name)
             if serve and self.loop.time() >= disk.standbys.get(order.set_id, (-1e9,))[0] + order.interval_ns / NS:
                 source = self.disks[order.source.node_id].volumes
-                copy = {each: list(source[each].writes) for each in serve.volumes if each in source}
+                copy = {each: source[each].copy(0) for each in serve.volumes if each in source}
                 disk.standbys[order.set_id] = self.loop.time(), copy
-                yield VolumeReport(id=order.set_id, done=True, taken_at=self.clock.now_ns())
+                yield VolumeReport(id=order.set_id, done=True, taken_at=self.clock.now_ns(), checked=True)
         for order in disk.orders.set_aside:
             yield from self._set_aside(name, order)
         for order in disk.orders.backups:
+            if order.wait:
+                yield VolumeReport(id=order.id, ready=True, progress=Progress())
+                continue
             self.backups.append((order.name, name))
-            taken = {"snapshot": "abc", "taken_at": self.clock.now_ns()}
+            taken = {} if order.check else {"snapshot": "abc", "taken_at": self.clock.now_ns()}
             yield VolumeReport(id=order.id, done=True, **({"error": "full"} if disk.full else taken))
         for set_id, names in disk.orders.unused.items():
             if not set(names) & disk.volumes.keys():
@@ -143,21 +185,22 @@ class VolumeWorld(Scenario):
     def _transfer(self, name: str, order):
         disk, source = self.disks[name], order.source.node_id
         present = [disk.volumes[each] for each in order.volumes if each in disk.volumes]
-        if present and present[0].generation == order.generation:
-            yield VolumeReport(id=order.id, done=True)  # a tick after the installation: the report can be lost
+        if order.adopts or (present and present[0].generation == order.generation):
+            # A tick after the installation: the report can be lost.
+            yield VolumeReport(id=order.id, done=True, identities=disk.identities(order.volumes))
         elif present or disk.full:
             yield VolumeReport(id=order.id, error="another volume" if present else "the disk is full")
         elif order.kind is TransferKind.FAILOVER:
             if order.phase is Phase.FINISHING:
                 copy = disk.standbys.pop(order.set_id)[1]
-                disk.volumes |= {each: Volume(order.generation, writes) for each, writes in copy.items()}
+                disk.volumes |= {each: found.copy(order.generation) for each, found in copy.items()}
                 yield from [] if copy else [VolumeReport(id=order.id, done=True)]
         elif (serve := self._serves(source, order.id, name)) and order.phase is Phase.COPYING:
             yield VolumeReport(id=order.id, ready=True)
         elif serve and serve.final and order.phase is Phase.FINISHING:
             assert not self._in_use(source, order.volumes), "the final pass begins while a task runs"
             theirs = {each: found for each in order.volumes if (found := self.disks[source].volumes.get(each))}
-            disk.volumes |= {each: Volume(order.generation, list(found.writes)) for each, found in theirs.items()}
+            disk.volumes |= {each: found.copy(order.generation) for each, found in theirs.items()}
             yield from [] if theirs else [VolumeReport(id=order.id, done=True)]
 
     def _set_aside(self, name: str, order):
@@ -169,8 +212,9 @@ class VolumeWorld(Scenario):
             names = {each: old_copy_name(each, order.generation) for each in order.volumes}
             for each, new in names.items():
                 found = disk.volumes.get(each)
-                if found and not order.renamed and is_old(VolumeRecord(name=each, generation=found.generation), order):
-                    disk.volumes[new] = disk.volumes.pop(each)
+                if found and not order.renamed and is_old(found.record(each), order):
+                    disk.volumes[new] = disk.volumes.pop(each).copy(order.generation)
+                    disk.volumes[new].old_copy_of = each
                 if order.remove:
                     disk.volumes.pop(new, None)
             left = set(names.values()) & disk.volumes.keys()

@@ -51,6 +51,10 @@ class Container:
         """Clients attached before the start of the process."""
         self.restart_task: asyncio.Task[None] | None = None
         self.execs: set[str] = set()
+        self.thawed = asyncio.Event()
+        """Clear while the container is paused for a copy of its volumes. New execs wait for that."""
+        self.thawed.set()
+        self.launching_execs = 0
         self.private_env: Sequence[str] = ()
         """Variables of the next run, kept in no record."""
         self.fence: Fence | None = None

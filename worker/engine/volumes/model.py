@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from api.types.base import Record
 from api.types.volume import ANONYMOUS
+from api.types.volumeidentity import Claim, VolumeIdentity
 from worker.engine.volumes.options import LOCAL
 
 TABLE = "volumes"
@@ -26,6 +27,11 @@ class VolumeRecord(Record, kw_only=True, frozen=True):
     """The plugin's path of the volume; empty for the local driver, whose volumes have a fixed path."""
     generation: int = 0
     """Tells copies of one volume apart (`api.types.volumesets`); 0 for a volume that was created here."""
+    claim: Claim | None = None
+
+    @property
+    def identity(self) -> VolumeIdentity:
+        return VolumeIdentity(created_ns=self.created_ns, generation=self.generation)
 
     @property
     def local(self) -> bool:

@@ -8,6 +8,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.volume import ANONYMOUS
+from api.types.volumeidentity import OLD_COPY_LABEL
 from api.wire.booleans import parse_bool
 from api.wire.pruning import Pruning
 from worker.engine.volumes.model import VolumeRecord
@@ -36,6 +37,8 @@ class VolumePruning(msgspec.Struct, frozen=True):
     def takes(self, record: VolumeRecord) -> bool:
         """Whether the volume may be removed, if unused."""
         labels = record.all_labels
+        if (record.claim is not None and record.claim.in_use) or OLD_COPY_LABEL in labels:
+            return False  # the data of a service, or a copy that may be its last one
         return plain(record) and (self.named or ANONYMOUS in labels) and self.labels.takes(record.created_ns, labels)
 
 

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import logging
 import re
+import socket
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -20,6 +21,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
+from api.types.volumeidentity import Claim, VolumeIdentity, mismatch
 from base import faultpoint
 from base.clock import NS, Clock, SystemClock, rfc3339nano
 from base.ids import hex_id
@@ -37,6 +39,7 @@ from worker.engine.volumes.model import TABLE, VolumeRecord
 from worker.engine.volumes.options import LOCAL, MountPlan, check_name, check_options, mount_plan
 from worker.engine.volumes.plugins import VolumeDriver
 from worker.engine.volumes.pruning import VolumePruning, plain
+from worker.engine.volumes.removals import Removals
 from worker.engine.volumes.views import add_known, foreign
 
 log = logging.getLogger(__name__)
@@ -63,6 +66,9 @@ class VolumeStore:
         self.data = self._local.data
         self.check_mount: Callable[[VolumeRecord], None] = lambda record: None
         """Raises Conflict for a volume that no container may start on now."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called after a volume was created or removed."""
+        self.removals = Removals(records)
         self._mount_counts: Counter[str] = Counter()
         self._events = events
         self._clock = clock or SystemClock()
@@ -82,6 +88,7 @@ class VolumeStore:
         """Read the records; finish interrupted removals. A directory with data and without a record becomes a volume,
         as with dockerd. An empty directory is the leftover of a creation, and is removed."""
         self._volumes = await self._records.all(TABLE, VolumeRecord)
+        await self.removals.start_up()
         self._mounted = {name: set(record.mounted) for name, record in self._volumes.items() if record.mounted}
         for name in await self._pool.run(self._local.sweep, set(self._volumes), whole=self._records.whole):
             await self._take_up(name)
@@ -149,6 +156,7 @@ class VolumeStore:
             await self._pool.run(self._local.unmake, name)
             raise
         self._volumes[name] = record
+        self.on_change()
         self._events.publish("volume", "create", name, {"driver": record.driver})
         return record
 
@@ -317,6 +325,23 @@ class VolumeStore:
     def all(self) -> Sequence[VolumeRecord]:
         return [*self._volumes.values()]
 
+    def identity(self, name: str) -> VolumeIdentity | None:
+        """None also for a volume whose directory is gone, or whose data is not in the data root."""
+        record = self._volumes.get(name)
+        return record.identity if record is not None and plain(record) and self.data(name).is_dir() else None
+
+    def require_identities(self, expected: Mapping[str, VolumeIdentity]) -> None:
+        """See `interfaces.Volumes.require_identities`."""
+        for name, identity in expected.items():
+            if wrong := mismatch(identity, self.identity(name), self.removals.of(name)):
+                raise Conflict(f"volume {name} {wrong} on node {socket.gethostname()}")
+
+    async def set_claim(self, record: VolumeRecord, claim: Claim | None) -> None:
+        """Nothing happens if another volume has taken the name."""
+        async with self._locks.of(record.name):
+            if (known := self._volumes.get(record.name)) is not None and known.identity == record.identity:
+                await self._save(replace(known, claim=claim))
+
     def mount_count(self, names: Collection[str]) -> int:
         """Grows whenever a container, or `docker cp`, mounts one of the volumes."""
         return sum(self._mount_counts[name] for name in names)
@@ -455,16 +480,21 @@ class VolumeStore:
         doomed = await self._pool.run(self._local.set_aside, name)
         faultpoint.reach("volume.aside")
         try:
-            await self._forget(name)
+            await self._forget(name, chosen=True)
         except BaseException:
             await self._pool.run(self._local.put_back, name, doomed)
             raise
         await pathcalls.run_long([doomed], partial(self._local.erase, doomed))
 
-    async def _forget(self, name: str) -> None:
-        await self._records.write(Delete(TABLE, name))
+    async def _forget(self, name: str, *, chosen: bool = False) -> None:
+        """`chosen`: somebody has asked for the removal of the data."""
+        if chosen:
+            await self.removals.write(Delete(TABLE, name), self._volumes[name], self._clock.now_ns())
+        else:
+            await self._records.write(Delete(TABLE, name))
         del self._volumes[name]
         del self._mount_counts[name]
+        self.on_change()
 
     async def _remove_by_plugin(self, record: VolumeRecord, *, force: bool) -> None:
         """`force`: the record may go although the plugin is gone or unwilling."""
@@ -499,6 +529,8 @@ class VolumeStore:
             if record.holders or not wanted.takes(record):
                 continue
             size = await self._size(record)
+            if not wanted.takes(self._volumes.get(record.name, record)):
+                continue  # claimed meanwhile
             try:
                 await self.remove(record.name)
             except (Conflict, NotFound):

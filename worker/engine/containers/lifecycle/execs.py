@@ -176,6 +176,7 @@ class Execs:
         if not command or not command[0]:
             raise InvalidArgument("No exec command specified")
         container = self._deps.store.get(ref)
+        await _thawed(container)
         _check_running(container, ref)
         parse_keys(body.detach_keys)
         check_console_size(body.console_size)
@@ -210,6 +211,7 @@ class Execs:
         command has a terminal.
         """
         item = self.get(exec_id)
+        await _thawed(item.container)
         _check_running(item.container, item.container.id)
         if item.started:
             state = "is already running" if item.running else "has already run"
@@ -242,7 +244,13 @@ class Execs:
             self.publish(
                 item, f"exec_start: {_event_text(item.command)}"
             )  # as with dockerd, also if the command can't start
-            running = await self._deps.runtime.exec(item.container.id, item.id, process(settings, self._deps.host), io)
+            container, spec = item.container, process(settings, self._deps.host)
+            await _thawed(container)
+            container.launching_execs += 1
+            try:
+                running = await self._deps.runtime.exec(container.id, item.id, spec, io)
+            finally:
+                container.launching_execs -= 1
         except NotFound as error:  # the container has just ended
             raise not_running(item.container.id) from error
         except ShoalError as error:
@@ -404,6 +412,11 @@ class Execs:
 def _event_text(command: list[str]) -> str:
     """The command's text in events: the program, a space, the arguments."""
     return f"{command[0]} {' '.join(command[1:])}"
+
+
+async def _thawed(container: Container) -> None:
+    while not container.thawed.is_set():  # the next freeze may begin before a waiter runs
+        await container.thawed.wait()
 
 
 def _check_running(container: Container, called: str) -> None:

@@ -1,0 +1,67 @@
+"""Tells a volume from others with the same name (docs/design/volumes.md). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from api.types.base import Record
+
+OLD_COPY_LABEL: Final = "shoal.volumes.old-copy-of"
+"""On a volume that Shoal has set aside: its original name."""
+
+
+class VolumeIdentity(Record, frozen=True, kw_only=True):
+    created_ns: int
+    """Of the original volume. Moves and standby copies keep it."""
+    generation: int = 0
+    """Of the transfer that made this copy."""
+
+
+class Member(Record, frozen=True, kw_only=True):
+    """A slot of a service. By name, so a service that is removed and created again finds its data."""
+
+    service: str
+    slot: int
+
+
+class Claim(Record, frozen=True, kw_only=True):
+    """In a node's record of a volume: a leader has named this copy as the data of these slots."""
+
+    set_id: str
+    members: list[Member]
+    epoch: int = 0
+    """`VolumeSet.epoch`. Of two claims of one set, the later one marks the newer copy."""
+    in_use: bool = True
+    """One of the services exists, so a prune keeps the volume."""
+    stays: bool = False
+
+
+class KnownVolume(Record, frozen=True, kw_only=True):
+    identity: VolumeIdentity
+    claim: Claim | None = None
+    old_copy_of: str = ""
+    other_mounts: dict[str, str] | None = None
+    """The writable mounts of its tasks that are no named local volumes: `bind`, `anonymous` or `external` by their
+    path in the container. None while no task runs."""
+
+
+class Inventory(Record, frozen=True, kw_only=True):
+    """A node's volumes that have a claim, are named by its orders, or were set aside."""
+
+    volumes: dict[str, KnownVolume] = {}
+    removed: dict[str, list[VolumeIdentity]] = {}
+    """By users."""
+    seen: dict[str, str] = {}
+    """By set ID, the version of the `ClaimOrder` that the node had before it looked."""
+
+
+def mismatch(expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]) -> str:
+    """Completes "volume NAME …" if a task must not use what a node has. A removal is the choice to start empty."""
+    if found == expected or expected in removed:
+        return ""
+    if found is None:
+        return "is missing"
+    if found.created_ns != expected.created_ns:
+        return "is not the one that has the data"
+    return "is an outdated copy" if found.generation < expected.generation else "is newer than the managers know"

@@ -1,0 +1,228 @@
+"""Compares the store's record of each set with what the nodes report. Pure.
+
+A node is believed about its own volumes. Another node's copy becomes current without a user only if its claim has the
+set's ID, which a node learns only by having held the data.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.objects import Node
+from api.types.volumeidentity import Claim, Inventory, Member, mismatch
+from api.types.volumeorders import ClaimOrder
+from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
+from api.wire.volumenames import old_copy_name
+from base.clock import NS
+from manager.labels.definitions import is_pinned, volume_policy
+from manager.store.view import View
+from manager.volumes import transfers
+from manager.volumes.membership import node_name, services_of, slot_volumes
+from manager.volumes.targets import is_ready
+
+Inventories = Mapping[str, Inventory]
+"""By node ID. Only the leader has them, in memory."""
+
+OTHER_COPIES_MAX: Final = 10
+_ID: Final = re.compile(r"[0-9a-z]{1,64}")
+_TIME_MAX: Final = 1 << 62
+
+
+def claim_order(view: View, volume_set: VolumeSet) -> ClaimOrder:
+    claim = Claim(
+        set_id=volume_set.id,
+        members=volume_set.members,
+        epoch=volume_set.epoch,
+        in_use=next(services_of(view, volume_set), None) is not None,
+        stays=volume_set.stays,
+    )
+    identities = volume_set.identities if volume_set.members else {}
+    return ClaimOrder(claim=claim, volumes=volume_set.volumes, identities=identities, version=_version(volume_set))
+
+
+def _version(volume_set: VolumeSet) -> str:
+    """Changes with everything that an earlier inventory cannot answer."""
+    unwanted = volume_set.standby.unwanted_since if volume_set.standby is not None else 0
+    return f"{volume_set.epoch} {unwanted} {' '.join(volume_set.volumes)}"
+
+
+def current(volume_set: VolumeSet, inventories: Inventories) -> Inventory | None:
+    """Of the node with the current copy, if it was made after the last change of the set."""
+    found = inventories.get(volume_set.node_id)
+    return found if found is not None and found.seen.get(volume_set.id) == _version(volume_set) else None
+
+
+def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: int) -> VolumeSet:
+    """The set with the identities of its volumes, and with what is wrong with them."""
+    inventory, transfer = current(volume_set, inventories), volume_set.transfer
+    if inventory is None or (transfer is not None and transfer.phase is not Phase.COPYING):
+        return volume_set
+    volume_set = _caught_up(volume_set, inventory)
+    services = [service for service, _ in services_of(view, volume_set)]
+    falls_back = bool(services) and not any(is_pinned(each.spec.labels) for each in services)
+    identities, missing, mounts = {}, {}, None
+    for name in volume_set.volumes:
+        found, expected = inventory.volumes.get(name), volume_set.identities.get(name)
+        identity = found.identity if found is not None else None
+        wrong = mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
+        if wrong and falls_back and identity is not None:
+            notice = f"volume {name} {wrong} on node {node_name(view, volume_set.node_id)}, and the task uses it anyway"
+            volume_set, wrong = replace(volume_set, notice=notice, notice_at=now), ""
+        if wrong and expected is not None:
+            identities[name], missing[name] = expected, wrong
+        elif identity is not None:
+            identities[name] = identity
+        if found is not None and found.other_mounts is not None:
+            mounts = {**(mounts or {}), **found.other_mounts}
+    mounts = (
+        volume_set.other_mounts if mounts is None else {path[:300]: mounts[path][:20] for path in sorted(mounts)[:20]}
+    )
+    return replace(volume_set, identities=identities, missing=missing, other_mounts=mounts)
+
+
+def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:
+    """After `shoald restore`, the node may have a later copy than the managers know."""
+    later = {
+        name: each for name, each in inventory.volumes.items() if _epoch(each.claim, volume_set) > volume_set.epoch
+    }
+    if not later:
+        return volume_set
+    return replace(
+        volume_set,
+        since=max(_epoch(each.claim, volume_set) for each in later.values()),
+        identities=volume_set.identities | {name: each.identity for name, each in later.items()},
+        volumes=sorted({*volume_set.volumes, *later}),
+    )
+
+
+def _epoch(claim: Claim | None, volume_set: VolumeSet) -> int:
+    """-1 unless the claim is of this set."""
+    return claim.epoch if claim is not None and claim.set_id == volume_set.id and claim.epoch < _TIME_MAX else -1
+
+
+class Copies:
+    """The copies that all nodes report, indexed for one round of planning."""
+
+    def __init__(self, view: View, inventories: Inventories) -> None:
+        self._view = view
+        self._inventories = inventories
+        self._claimed: dict[Member, list[tuple[str, str, Claim]]] = {}
+        self._set_aside: dict[str, list[OtherCopy]] = {}
+        expected = {
+            (old.node_id, old_copy_name(name, old.generation))
+            for each in view.all(VolumeSet)
+            for old in each.old_copies
+            for name in old.volumes
+        }
+        for node_id, inventory in sorted(inventories.items()):
+            for name, volume in inventory.volumes.items():
+                if volume.claim is not None:
+                    for member in volume.claim.members:
+                        self._claimed.setdefault(member, []).append((node_id, name, volume.claim))
+                elif volume.old_copy_of and (node_id, name) not in expected:
+                    self._set_aside.setdefault(volume.old_copy_of, []).append(OtherCopy(node_id=node_id, name=name))
+
+    def _elsewhere(self, volume_set: VolumeSet) -> Iterator[tuple[str, str, Claim]]:
+        for member in volume_set.members:
+            yield from (each for each in self._claimed.get(member, ()) if each[0] != volume_set.node_id)
+
+    def with_others(self, volume_set: VolumeSet) -> VolumeSet:
+        """The set with the copies that nothing else accounts for."""
+        pending = {old.node_id for old in volume_set.old_copies if not old.set_aside}
+        found = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
+        found |= {(each.node_id, each.name) for name in volume_set.volumes for each in self._set_aside.get(name, ())}
+        silent = (each for each in volume_set.other_copies if each.node_id not in self._inventories)
+        found |= {(each.node_id, each.name) for each in silent if self._view.get(Node, each.node_id)}
+        copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(found)[:OTHER_COPIES_MAX]]
+        return replace(volume_set, other_copies=copies)
+
+    def adopted(self, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
+        """The set with a transfer to the node that has the newest copy, if the store names another node."""
+        offers = [
+            (_epoch(claim, volume_set), node_id)
+            for node_id, name, claim in self._elsewhere(volume_set)
+            if is_ready(self._view.get(Node, node_id))
+            and (_epoch(claim, volume_set) > volume_set.epoch or self._has_rejoined(volume_set, node_id, name))
+        ]
+        failed = any(each.error and now < each.ended_at + transfers.RETRY_NS for each in volume_set.outcomes[-1:])
+        if not offers or failed:
+            return volume_set
+        epoch, node_id = max(offers)
+        if volume_set.transfer is None:
+            after = transfers.begun(volume_set, TransferKind.RESTORE, node_id, max(now, epoch + NS), new_id())
+            assert after.transfer is not None
+            return replace(after, transfer=replace(after.transfer, adopts=True))
+        if volume_set.transfer.phase is Phase.COPYING:
+            return transfers.failed(volume_set, f"node {node_name(self._view, node_id)} has a newer copy", now)
+        return volume_set
+
+    def _has_rejoined(self, volume_set: VolumeSet, node_id: str, name: str) -> bool:
+        """Whether the node has the very copy of a node that has left, or is down under the same host name."""
+        volume, before = self._inventories[node_id].volumes[name], self._view.get(Node, volume_set.node_id)
+        if volume.identity != volume_set.identities.get(name) or _epoch(volume.claim, volume_set) != volume_set.epoch:
+            return False
+        return before is None or (
+            not is_ready(before) and len({node_name(self._view, n) for n in (before.id, node_id)}) == 1
+        )
+
+    def recovered(self) -> list[VolumeSet]:
+        """Sets that only a node remembers: after `shoald restore`, or after it has left and joined again."""
+        view = self._view
+        known = {member for each in view.all(VolumeSet) for member in each.members}
+        sets: dict[str, VolumeSet] = {}
+        for member, claimed in self._claimed.items():
+            node_id, _, claim = max(claimed, key=lambda each: each[2].epoch)
+            names = sorted(name for at, name, other in claimed if (at, other.set_id) == (node_id, claim.set_id))
+            valid = _ID.fullmatch(claim.set_id) and 0 <= claim.epoch < _TIME_MAX and len(claim.members) <= 1000
+            if (
+                member in known
+                or not valid
+                or view.get(VolumeSet, claim.set_id)
+                or not _wants(view, member, node_id, names)
+            ):
+                continue
+            volumes = self._inventories[node_id].volumes
+            sets[claim.set_id] = VolumeSet(
+                id=claim.set_id,
+                members=[each for each in claim.members if each not in known],
+                volumes=names,
+                node_id=node_id,
+                since=claim.epoch,
+                stays=claim.stays,
+                identities={name: volumes[name].identity for name in names},
+            )
+        return [*sets.values()]
+
+
+def _wants(view: View, member: Member, node_id: str, names: Sequence[str]) -> bool:
+    """Whether the slot may still use these volumes, and has not started elsewhere."""
+    service = view.service_named(member.service)
+    slot = service.slots.get(member.slot) if service is not None else None
+    return _may_use(view, member, names) and (slot is None or slot.home in ("", node_id))
+
+
+def _may_use(view: View, member: Member, names: Sequence[str]) -> bool:
+    service = view.service_named(member.service)
+    if service is None:
+        return True
+    return bool(volume_policy(service.spec.labels)) and not set(slot_volumes(view, service, member.slot)).isdisjoint(
+        names
+    )
+
+
+def released(view: View, inventory: Inventory) -> list[str]:
+    """The volumes whose services no longer have the labels, or no longer mount them."""
+    by_set: dict[str, list[str]] = {}
+    claims = {name: each.claim for name, each in inventory.volumes.items() if each.claim is not None}
+    for name, claim in claims.items():
+        by_set.setdefault(claim.set_id, []).append(name)
+    return [
+        name
+        for name, claim in claims.items()
+        if not any(_may_use(view, member, by_set[claim.set_id]) for member in claim.members)
+        and not ((found := view.get(VolumeSet, claim.set_id)) and found.members)
+    ]

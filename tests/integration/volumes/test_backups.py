@@ -1,0 +1,237 @@
+"""Backups, restores and checks by the real restic."""
+
+import asyncio
+import json
+import os
+import shutil
+import subprocess
+from base64 import b64decode, b64encode
+from datetime import UTC, datetime
+from hashlib import scrypt, sha256
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.poly1305 import Poly1305
+
+from api.errors import Conflict, Internal, InvalidArgument, Upstream
+from api.types.volumeorders import BackupOrder, Repository
+from api.types.volumepeers import RestoreOrder
+from api.wire.volumenames import bind_name
+from base.clock import NS
+from base.supervise import alongside
+from lab.paths import XFS_TOOLS
+from tests.integration.volumes.copies import described, fill, mounted, node_in, volume
+from worker.volumes import backups
+from worker.volumes.backups import Observer
+from worker.volumes.filesystems import has_reflinks
+
+pytestmark = pytest.mark.root
+
+
+def plain_restic(location, *words, password="secret", **options):
+    environment = os.environ | {"RESTIC_PASSWORD": password}
+    argv = ["restic", "--no-cache", "-q", "-r", location, *words]
+    return subprocess.run(argv, env=environment, check=True, stdout=subprocess.PIPE, **options).stdout
+
+
+def encrypted(key, encryption_key, data):
+    """restic's format: IV, AES-256-CTR, Poly1305-AES."""
+    k, r, iv = key[:16], key[16:], os.urandom(16)
+    text = Cipher(algorithms.AES(encryption_key), modes.CTR(iv)).encryptor().update(data)
+    s = Cipher(algorithms.AES(k), modes.ECB()).encryptor().update(iv)
+    return iv + text + Poly1305.generate_tag(r + s, text)
+
+
+def store(directory, content):
+    (directory / sha256(content).hexdigest()).write_bytes(content)
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    """An empty repository and its master key. Its password is quick to check: restic's own choice takes half a second
+    of CPU time for each command."""
+    plain_restic(location := tmp_path_factory.mktemp("repository"), "init")
+    master = plain_restic(location, "cat", "masterkey")
+    (slow,) = (location / "keys").iterdir()
+    salt = os.urandom(64)
+    key = scrypt(b"secret", salt=salt, n=16, r=1, p=1, dklen=64)
+    data = b64encode(encrypted(key[32:], key[:32], master)).decode()
+    fields = json.loads(slow.read_text()) | {"N": 16, "r": 1, "p": 1, "salt": b64encode(salt).decode(), "data": data}
+    slow.unlink()
+    store(location / "keys", json.dumps(fields).encode())
+    return location, json.loads(master)
+
+
+@pytest.fixture
+def location(template, tmp_path):
+    return shutil.copytree(template[0], tmp_path / "repository")
+
+
+def order(location, credentials=b"RESTIC_PASSWORD=secret", **more):
+    repository = Repository(location=str(location), credentials=credentials)
+    fields = {"id": "run", "name": "db.1", "volumes": ["data"], "max_freeze_ns": 30 * NS}
+    return BackupOrder(repository=repository, **fields | more)
+
+
+async def snapshots(node, location):
+    return await node.restores.snapshots(order(location).repository)
+
+
+async def restore(node, location, snapshot, **names):
+    wanted = RestoreOrder(snapshot=snapshot, names=names or {"data": "new"}, replace=True)
+    return await node.restores.restore(order(location).repository, wanted)
+
+
+async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(node, location):
+    fill(source := await volume(node))
+    expected = described(source)
+    first = await node.backups.run(order(location, owner="old"))
+    (source / "acl").unlink()
+    newest = [await node.backups.run(order(location, owner="new", keep={"last": 1})) for _ in range(2)][-1]
+    listed = {(each.id, each.owner, each.files, each.size >> 20) for each in await snapshots(node, location)}
+    assert listed == {(first.snapshot, "old", 6, 8), (newest.snapshot, "new", 5, 8)}
+    (old,) = await restore(node, location, first.snapshot)
+    assert described(source) == expected
+    assert node.local.store.find("data").labels == {"team": "shop"}
+    assert not (node.local.store.data(old) / "acl").exists()
+    with pytest.raises(Upstream, match="wrong password"):
+        await node.backups.run(order(location, b"RESTIC_PASSWORD=other"))
+    plain_restic(location, "check")
+
+
+async def test_retention_spares_the_snapshots_of_earlier_volumes_and_of_release_0_2_0(node, location, tmp_path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/file").write_text("of 0.2.0")
+    plain_restic(location, "backup", "--host=db.1", "--tag=shoal,owner=manual", "data", cwd=tmp_path)
+    ((await volume(node)) / "file").write_text("data")
+    await node.backups.run(order(location, owner="manual", keep={"last": 1}))
+    await node.local.store.remove("data")
+    await volume(node)
+    await node.backups.run(order(location, owner="manual", keep={"last": 1}))
+    found = await snapshots(node, location)
+    assert sorted(each.files for each in found) == [-1, 0, 1]
+    await restore(node, location, next(each.id for each in found if each.files < 0))
+    assert (node.local.store.data("data") / "file").read_text() == "of 0.2.0"
+
+
+async def test_a_missing_or_changed_repository_is_an_error(node, location, tmp_path):
+    await volume(node)
+    with pytest.raises(InvalidArgument, match="does not exist"):
+        await node.backups.run(order(tmp_path / "absent"))
+    made = await node.backups.run(order(location))
+    with pytest.raises(Conflict, match="is not the repository of the earlier backups"):
+        await node.backups.run(order(location, repository_id="another"))
+    (empty := tmp_path / "mount point").mkdir()
+    with pytest.raises(Conflict, match="is missing"):  # the service has a snapshot of release 0.2.0
+        await node.backups.run(order(empty, repository_exists=True))
+    shutil.rmtree(location)
+    location.mkdir()
+    with pytest.raises(Conflict, match="is missing"):
+        await node.backups.run(order(location))
+    assert not [*location.iterdir(), *empty.iterdir()]
+    assert (await node.backups.run(order(location, new_repository=True))).repository_id != made.repository_id
+
+
+def lock(location, master, *, exclusive):
+    """As a restic on another host leaves it when that host dies."""
+    fields = {"time": datetime.now(UTC).isoformat(), "exclusive": exclusive, "hostname": "dead-host", "pid": 4711}
+    keys = [b64decode(each) for each in (master["mac"]["k"], master["mac"]["r"], master["encrypt"])]
+    store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields).encode()))
+
+
+async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(node, location, template):
+    ((await volume(node)) / "file").write_text("data")
+    lock(location, template[1], exclusive=False)
+    made = await node.backups.run(order(location, keep={"last": 1}))
+    assert (made.error, "PID 4711 on dead-host" in made.notice) == ("", True)
+    lock(location, template[1], exclusive=True)
+    await restore(node, location, made.snapshot)
+    shown = asyncio.Queue()
+    async with alongside(node.backups.run(order(location), Observer(waiting=shown.put))):
+        assert "locked exclusively by PID 4711 on dead-host" in await shown.get()
+
+
+async def test_a_check_finds_a_damaged_repository(node, location):
+    ((await volume(node)) / "file").write_bytes(os.urandom(100_000))
+    check = order(location, check=(await node.backups.run(order(location))).snapshot)
+    assert (await node.backups.run(check)).done
+    pack = max((location / "data").glob("*/*"), key=lambda path: path.stat().st_size)
+    with open(pack, "r+b") as file:
+        file.seek(1000)
+        file.write(b"damage")
+    with pytest.raises(Upstream, match="restic restore failed"):
+        await node.backups.run(check)
+    assert node.copies.ids() == []
+
+
+async def test_a_snapshot_that_differs_from_the_checked_copy_is_not_restored(node, location):
+    ((await volume(node)) / "file").write_text("right")
+
+    async def change_the_copy():
+        (copy,) = node.local.store.root.glob(".copies/*/a/data/file")
+        copy.write_text("wrong")
+
+    made = await node.backups.run(order(location), Observer(await_turn=change_the_copy))
+    with pytest.raises(Internal, match="differ from those that were backed up"):
+        await restore(node, location, made.snapshot)
+    assert [each.name for each in node.local.store.all()] == ["data"]
+
+
+async def test_a_bind_mount_is_backed_up_and_restored_into_a_volume(node, location, tmp_path):
+    (uploads := tmp_path / "uploads").mkdir()
+    (uploads / "file").write_text("saved")
+    (uploads / "link").symlink_to(os.fsdecode(b"\xff"))
+    name = bind_name("/srv/uploads")
+    made = await node.backups.run(order(location, volumes=[], binds={name: str(uploads)}))
+    assert "is not UTF-8" in made.notice
+    (uploads / "file").write_text("later")
+    await restore(node, location, made.snapshot, **{name: "new"})
+    assert [(each / "file").read_text() for each in (node.local.store.data("new"), uploads)] == ["saved", "later"]
+    with pytest.raises(InvalidArgument, match="contains Shoal's data root"):
+        await node.backups.run(order(location, volumes=[], binds={name: str(tmp_path)}))
+
+
+async def test_a_node_runs_two_backups_at_a_time(node, location):
+    await volume(node)
+    ready, turn = asyncio.Queue(), asyncio.Event()
+
+    async def await_turn():
+        ready.put_nowait(len(node.copies.ids()))
+        await turn.wait()
+
+    runs = asyncio.gather(*(node.backups.run(order(location, name=n), Observer(await_turn=await_turn)) for n in "abc"))
+    await ready.get()
+    assert await ready.get() == backups.AT_ONCE == 2
+    turn.set()
+    assert len({each.snapshot for each in await runs}) == 3
+
+
+async def test_cr_line_ends_are_no_part_of_the_password_and_repositories_of_0_2_0_still_open(node, location, tmp_path):
+    await volume(node)
+    credentials = b"RESTIC_PASSWORD=secret\rAWS_DEFAULT_REGION=x\r"
+    await node.backups.run(order(location, credentials))
+    plain_restic(earlier := tmp_path / "earlier", "init", password="secret\rAWS_DEFAULT_REGION=x")
+    assert await node.restores.snapshots(order(earlier, credentials).repository) == []
+
+
+async def test_with_reflinks_the_local_copy_takes_no_space(location, tmp_path):
+    """The volume fills more than half of the disk."""
+    image = tmp_path / "disk"
+    if "xfs" not in Path("/proc/filesystems").read_text().split():
+        pytest.skip("XFS is not loaded in this kernel")
+    subprocess.run([XFS_TOOLS / "mkfs.xfs", "-q", "-d", f"file,name={image},size=300m"], check=True)
+    with mounted(tmp_path / "root", "-o", "loop", image) as root:
+        if not has_reflinks(root):
+            pytest.skip("this kernel cannot make reflinks across mounts")
+        async with node_in(root) as node:
+            fill(source := await volume(node))
+            (source / "large").write_bytes(os.urandom(1 << 20) * 150)
+
+            async def compare():
+                (copy,) = node.local.store.root.glob(".copies/*/a/data")
+                assert described(copy) == described(source)
+
+            made = await node.backups.run(order(location), Observer(await_turn=compare))
+            assert made.notice == ""
+    assert plain_restic(location, "dump", made.snapshot, "/data/dir/file") == b"content"

@@ -1,0 +1,104 @@
+"""Stores the leader's claims in this node's volume records, and tells the leader what the node really has."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from api.types.container import TASK_ID_LABEL, MountPoint
+from api.types.mountsharing import is_system_path
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim, Inventory, KnownVolume
+from api.types.volumeorders import ClaimOrder, VolumeOrders, VolumeReport
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.pruning import plain
+from worker.volumes.local import LocalVolumes
+
+POLL_S = 5.0
+"""For changes behind the daemon's back, and for the mounts of containers."""
+PAUSE_S = 0.05
+
+
+class InventoryReporter:
+    def __init__(self, local: LocalVolumes, report: Callable[[VolumeReport], Awaitable[None]]) -> None:
+        self._local = local
+        self._report = report
+        self._orders = VolumeOrders()
+        self._changed = asyncio.Event()
+
+    def follow(self, orders: VolumeOrders) -> None:
+        self._orders = orders
+        self.wake()
+
+    def wake(self) -> None:
+        self._changed.set()
+
+    async def run(self) -> None:
+        reported = None
+        while True:
+            self._changed.clear()
+            if (orders := self._orders).inventory_id:
+                await self._store_claims(orders)
+                if (
+                    report := VolumeReport(id=orders.inventory_id, inventory=await self._inventory(orders))
+                ) != reported:
+                    await self._report(report)
+                    reported = report
+            await asyncio.sleep(PAUSE_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(POLL_S if orders.claims else None):
+                    await self._changed.wait()
+
+    async def _store_claims(self, orders: VolumeOrders) -> None:
+        store = self._local.store
+        for name in orders.released:
+            if (record := store.find(name)) is not None and record.claim is not None:
+                await store.set_claim(record, None)
+        for order in orders.claims:
+            for record in filter(None, map(store.find, order.identities)):
+                if (claim := claim_for(record, order)) != record.claim:
+                    await store.set_claim(record, claim)
+
+    async def _inventory(self, orders: VolumeOrders) -> Inventory:
+        store, named = self._local.store, {name for order in orders.claims for name in order.volumes}
+        mounts = await self._other_mounts(named)
+        volumes = {
+            record.name: KnownVolume(
+                identity=record.identity,
+                claim=record.claim,
+                old_copy_of=record.labels.get(OLD_COPY_LABEL, ""),
+                other_mounts=mounts.get(record.name),
+            )
+            for record in store.all()
+            if (record.name in named or record.claim or OLD_COPY_LABEL in record.labels) and store.identity(record.name)
+        }
+        removed = {name: found for name in named if (found := store.removals.of(name))}
+        seen = {order.claim.set_id: order.version for order in orders.claims}
+        return Inventory(volumes=volumes, removed=removed, seen=seen)
+
+    async def _other_mounts(self, names: set[str]) -> Mapping[str, dict[str, str]]:
+        """Only the container shows the volumes that its image declares."""
+        found: dict[str, dict[str, str]] = {}
+        for user in await self._local.users(names):
+            if TASK_ID_LABEL in user.labels:
+                others = {each.destination: kind for each in user.mounts if each.rw and (kind := self._kind(each))}
+                for mount in user.mounts:
+                    found.setdefault(mount.name, {}).update(others)
+        return found
+
+    def _kind(self, mount: MountPoint) -> str:
+        if mount.type == "bind":
+            return "" if is_system_path(mount.source) else "bind"
+        record = self._local.store.find(mount.name) if mount.type == "volume" else None
+        return "" if record is None else "anonymous" if record.anonymous else "" if plain(record) else "external"
+
+
+def claim_for(record: VolumeRecord, order: ClaimOrder) -> Claim | None:
+    """A leader whose state went back must not make a copy look older than it is. Pure."""
+    if record.identity != order.identities.get(record.name):
+        return record.claim
+    if record.claim is not None and record.claim.set_id == order.claim.set_id:
+        return replace(order.claim, epoch=max(order.claim.epoch, record.claim.epoch))
+    return order.claim

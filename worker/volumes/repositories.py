@@ -1,0 +1,49 @@
+"""Remembers the ID of each backup repository, so that an empty mount point never passes for a new repository."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+
+import msgspec
+
+from api.errors import Conflict
+from api.types.volumeorders import BackupOrder
+from base.atomicfile import write_durably
+from base.supervise import to_its_end
+
+
+class KnownRepositories:
+    """The leader knows the repositories of services. This file also covers removed services and manual backups."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._writing = asyncio.Lock()
+
+    def _read(self) -> dict[str, str]:
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, str])
+        except FileNotFoundError:
+            return {}
+        except msgspec.DecodeError as error:
+            raise Conflict(f"{self._path} on node {socket.gethostname()} is damaged: {error}") from None
+
+    def check(self, order: BackupOrder, found: str | None) -> None:
+        """`found`: the ID of the repository at the order's location. Raises Conflict unless it is the expected one."""
+        location = order.repository.location
+        expected = order.repository_id or self._read().get(location)
+        if order.new_repository or (found == expected if expected else found or not order.repository_exists):
+            return
+        state = "is missing" if found is None else "is not the repository of the earlier backups"
+        raise Conflict(
+            f"backup repository {location} {state} on node {socket.gethostname()}. Check that its storage is mounted. "
+            "If the change is intended, run shoald volume backup once with --new-repository"
+        )
+
+    async def remember(self, location: str, repository_id: str) -> None:
+        async with self._writing:
+            if (known := self._read()).get(location) != repository_id:
+                self._path.parent.mkdir(mode=0o700, exist_ok=True)
+                content = msgspec.json.encode(known | {location: repository_id})
+                await to_its_end(asyncio.to_thread(write_durably, self._path, content))

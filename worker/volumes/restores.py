@@ -1,0 +1,88 @@
+"""Restores on this node, with or without a swarm."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from api.errors import Internal, NotFound
+from api.types.volumeidentity import OLD_COPY_LABEL
+from api.types.volumeorders import Repository
+from api.types.volumepeers import RestoreOrder, Snapshot
+from api.wire.volumenames import is_bind_name, old_copy_name
+from base import faultpoint
+from base.ids import swarm_id
+from base.supervise import to_its_end
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.options import check_name
+from worker.volumes.copies import Copies
+from worker.volumes.filesystems import flush, require_space
+from worker.volumes.indexes import Index
+from worker.volumes.local import LocalVolumes
+from worker.volumes.relay import uncounted
+from worker.volumes.restic import Restic
+from worker.volumes.watchdog import Watchdog
+
+SNAPSHOT_LABEL = "shoal.backup.snapshot"
+
+
+class Restores:
+    def __init__(self, local: LocalVolumes, copies: Copies, cache: Path) -> None:
+        self._local = local
+        self._copies = copies
+        self._cache = cache
+
+    async def snapshots(self, repository: Repository) -> list[Snapshot]:
+        restic = Restic(repository, self._cache)
+        await restic.open()
+        return await restic.snapshots()
+
+    async def restore(self, repository: Repository, order: RestoreOrder) -> list[str]:
+        """The new volumes appear only when they are complete. Returns the names of volumes that were set aside."""
+        restic, store, now = Restic(repository, self._cache), self._local.store, time.time_ns()
+        for name in (*order.names, *order.names.values()):
+            check_name(name)
+        self._copies.require_free_names(order.names.values(), now)
+        replaced = {name: new for name, new in order.names.items() if order.replace and not is_bind_name(name)}
+        self._local.existing(replaced)
+        await self._local.require_unused(replaced)
+        await restic.open()
+        async with self._copies.temporary(f"restore-{swarm_id()}") as directory:
+            await download(restic, order.snapshot, [*order.names], directory)
+            await flush(directory)
+            faultpoint.reach("copy.restored")
+            for name, new in order.names.items():
+                record = VolumeRecord(name=new, labels={SNAPSHOT_LABEL: order.snapshot}, created_ns=now, generation=now)
+                await to_its_end(store.install(record, directory / name))
+        return await to_its_end(replace_volumes(self._local, replaced, now + 1))
+
+
+async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path) -> None:
+    """Restore volumes, by default all, and compare them with the checksums from the time of the backup."""
+    snapshot = next((each for each in await restic.snapshots() if each.id == snapshot_id), None)
+    if snapshot is None:
+        raise NotFound(f"the repository has no snapshot {snapshot_id}")
+    names = snapshot.volumes if names is None else names
+    require_space(directory, snapshot.size if snapshot.size >= 0 else await restic.size(snapshot_id))
+    await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
+    for name in names:
+        if (directory / name).is_symlink() or not (directory / name).is_dir():
+            raise NotFound(f"snapshot {snapshot_id} has no volume {name}")
+        expected = snapshot.digests.get(name)
+        if expected and (await Index(directory / name, directory.parent).check(uncounted)).digest != expected:
+            raise Internal(f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up")
+
+
+async def replace_volumes(local: LocalVolumes, restored: dict[str, str], generation: int) -> list[str]:
+    """Give restored volumes their original names. Idempotent. Returns the new names of the volumes that had them."""
+    set_aside = []
+    for name, new in restored.items():
+        existing, source = local.store.find(name), local.store.find(new)
+        labels = dict((existing or source or VolumeRecord(name=name)).labels)
+        labels.pop(OLD_COPY_LABEL, None)
+        if existing is not None and existing.generation != generation:
+            set_aside.append(old_copy_name(name, generation))
+            await local.rename(name, set_aside[-1], generation, {OLD_COPY_LABEL: name})
+        await local.rename(new, name, generation, labels)
+    return set_aside
