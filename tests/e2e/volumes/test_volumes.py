@@ -155,9 +155,8 @@ def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     assert writer.names(source) == []
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("fault", ["partition", "dead daemon"])
+@pytest.mark.parametrize("fault", ["partition", pytest.param("dead daemon", marks=pytest.mark.thorough)])
 def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
     writer = Writer(lab, f"exclusive-{fault[0]}")
     source = writer.create({"shoal.exclusive": "true"})
