@@ -41,6 +41,7 @@ class Recipe:
 RECIPES = {
     "app": Recipe(debian=("gunicorn", "python3-psycopg2")),
     "postgres": Recipe(debian=("postgresql-15",), volume="data"),
+    "stores": Recipe(debian=("sqlite3", "redis-server"), volume="data"),
     "nginx": Recipe(debian=("nginx",)),
     "traefik": Recipe(debian=("libc6",), conda=("traefik",)),
 }

@@ -1,4 +1,4 @@
-"""PostgreSQL under write load is moved, backed up, failed over, and restored onto an empty swarm."""
+"""PostgreSQL, SQLite and Redis under write load are moved, backed up, failed over, and restored onto an empty swarm."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from lab import swarm
 from lab.lab import running
 from tests.site import images, results
 from tests.site.deployment import DATABASE, DEADLINE_S, MANAGERS, STACK, WORKERS, Site, deployed, image_names
+from tests.site.stores import SERVICE as STORES
+from tests.site.stores import Stores
 from tests.support.volumes import CREDENTIALS, push_postgres, shoald
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.thorough, pytest.mark.timeout(1800)]
@@ -26,9 +28,9 @@ def volume(lab, *words: str) -> str:
     return done.stdout
 
 
-def relabel(site: Site, labels: dict[str, str]) -> None:
+def relabel(site: Site, labels: dict[str, str], service: str = DATABASE) -> None:
     site.docker(
-        "service", "update", "--detach", *(f"--label-add={key}={value}" for key, value in labels.items()), DATABASE
+        "service", "update", "--detach", *(f"--label-add={key}={value}" for key, value in labels.items()), service
     )
 
 
@@ -38,12 +40,14 @@ def follow_database(site: Site) -> None:
     site.database_node = site.other_worker
 
 
-def drain(site: Site) -> float:
+def drain(site: Site, stores: Stores) -> float:
     """Returns the outage in seconds."""
     node, start = site.database_node, time.monotonic()
+    written = stores.acknowledged(node)
     site.avoid(node)
     site.docker("node", "update", "--availability", "drain", node)
     follow_database(site)
+    stores.check(site.database_node, written)
     site.docker("node", "update", "--availability", "active", node)
     site.wait_recovered()
     requests = site.client.completed()
@@ -51,7 +55,7 @@ def drain(site: Site) -> float:
     return results.impact(requests, start, time.monotonic()).outage_s
 
 
-def fail_over(site: Site) -> None:
+def fail_over(site: Site, stores: Stores) -> None:
     acknowledged: list[tuple[float, set[int]]] = []
 
     def standby() -> str:
@@ -60,6 +64,12 @@ def fail_over(site: Site) -> None:
         (row,) = site.get(f"/swarm/volumes?service={DATABASE}")["Volumes"]
         return row["Standby"]["Time"] if row["Standby"] else ""
 
+    written = stores.acknowledged(site.database_node)
+    relabel(site, {"shoal.volumes.standby": "10s"}, STORES)
+    site.wait(
+        lambda: (site.get(f"/swarm/volumes?service={STORES}")["Volumes"][0]["Standby"] or {}).get("Time") or None,
+        "a copy",
+    )
     relabel(site, {"shoal.volumes.standby": "10s"})
     first = site.wait(lambda: standby() or None, "a standby copy")
     site.wait(lambda: standby() > first, "a refresh of the standby copy")
@@ -68,7 +78,9 @@ def fail_over(site: Site) -> None:
     site.lab.power_off(node)
     site.wait_down(node)
     announced = volume(site.lab, "failover", DATABASE)
+    volume(site.lab, "failover", STORES)
     follow_database(site)
+    stores.check(site.database_node, written)
     site.wait_serving()
     site.lab.start(node, timeout_s=DEADLINE_S)
     site.wait_recovered()
@@ -92,10 +104,13 @@ def test_drains_a_failover_and_a_restore(tmp_path: Path, capsys: pytest.CaptureF
         command = {"shoal.backup.command": "psql --host=/tmp --dbname=postgres --command=CHECKPOINT"}
         relabel(site, {"shoal.volumes": "move"} | backup | command)
         site.wait_recovered()
-        outages = [drain(site) for _ in range(3)]
+        stores = Stores(site, {"shoal.volumes": "move"} | backup, site.database_node)
+        outages = [drain(site, stores) for _ in range(3)]
         acknowledged = {request.row for request in site.client.completed() if not request.error}
         made = volume(lab, "backup", DATABASE)
-        fail_over(site)
+        written = stores.acknowledged(site.database_node)
+        made += volume(lab, "backup", STORES)
+        fail_over(site, stores)
     with capsys.disabled():
         print(f"\noutages of three drains: {', '.join(f'{each:.1f} s' for each in outages)}\n{made}")
 
@@ -113,3 +128,6 @@ def test_drains_a_failover_and_a_restore(tmp_path: Path, capsys: pytest.CaptureF
         assert acknowledged <= set(site.stored_rows())
         check = ("pg_amcheck", "--host=/tmp", "--all", "--install-missing", "--heapallindexed")
         site.docker("exec", task["Status"]["ContainerStatus"]["ContainerID"], *check, node="w2")
+
+        volume(lab, "restore", STORES, "--replace", "--node=w2", *source)
+        Stores(site, {"shoal.volumes": "move"}, "w2").check("w2", written)
