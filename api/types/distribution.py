@@ -23,6 +23,12 @@ class ContentPlatform(msgspec.Struct, kw_only=True, omit_defaults=True):
     variant: str = ""
 
 
+class ImageVolumes(msgspec.Struct, rename="pascal"):
+    """The response of `GET /distribution/{name}/volumes`."""
+
+    volumes: list[str]
+
+
 class Distribution(msgspec.Struct, kw_only=True, rename="pascal"):
     descriptor: ContentDescriptor
     platforms: list[ContentPlatform]

@@ -272,6 +272,10 @@ class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
     """Name of the task's link on this network, and the kernel's settings for the link."""
 
 
+IMAGE_ID_LABEL = "com.docker.compose.image"
+"""On containers: the ID of a local image. With `localImage`, the service is pinned to it."""
+
+
 class PinnedImage(Spec, frozen=True, kw_only=True):
     """The build that a service's image name stands for, when no registry has the name. Nodes fetch it from each
     other."""

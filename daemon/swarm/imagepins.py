@@ -14,7 +14,7 @@ from api.types.auth import decode_auth
 from api.types.imagetransfer import SYNC_SERVICE, ImageAck
 from api.types.objects import Node, Service
 from api.types.peers import PeerAddress
-from api.types.swarm import PinnedImage, ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, PinnedImage, ServiceSpec
 from base.supervise import TaskOwner
 from daemon.swarm.node import SwarmMember
 from manager.controlapi.lookup import hostname
@@ -50,7 +50,10 @@ class ImagePins:
             return pins.with_pin(spec, before.spec.task_template.pinned_image), []
         image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
         name, current = local_images.parsed(image), _pin_of(before, image)
-        build = local_images.local_build(self._store.index, image, own_id)
+        if local and not read_back and (chosen := spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL)):
+            build: PinnedImage | None = local_images.build_with_id(self._store.index, image, chosen, own_id)
+        else:
+            build = local_images.local_build(self._store.index, image, own_id)
         pin = pins.choose(current, replace(build, exact=True) if build is not None and local else build)
         if pin is None:
             return pins.with_pin(spec, None), []

@@ -41,6 +41,21 @@ def local_build(index: Index, text: str, node_id: str) -> PinnedImage | None:
     )
 
 
+def build_with_id(index: Index, text: str, image: str, node_id: str) -> PinnedImage:
+    """The pin for a build that a client has chosen, whatever its name stands for by now. Raises InvalidArgument."""
+    if not has_image(index, image):
+        raise InvalidArgument(f"cannot pin {text} to {image}: this manager has no such image. Build it again")
+    name, record = parsed(text), index.images[image]
+    names = [each for each in (str(name), *index.platforms) if index.references.get(each) == image]
+    return PinnedImage(
+        id=image,
+        platforms=dict(index.platforms.get(names[0], {})) if names else {},
+        name=str(name or ""),
+        node_id=node_id,
+        named_at=max(record.tagged_ns, record.brought_ns),
+    )
+
+
 def _is_built_in(index: Index, image: str) -> bool:
     return index.configs[image].comment == BUILT_IN and not index.images[image].tagged_ns
 

@@ -16,7 +16,7 @@ from api.server.http import Route, auth_config, filters, integer, reply, text, v
 from api.server.platforms import requested_platform
 from api.server.streams import Drives, Report, streamed
 from api.types.auth import AuthConfig
-from api.types.distribution import Distribution
+from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import ImageInspect, SearchResult
 
 SEARCH_FILTERS = ("stars", "is-automated", "is-official")
@@ -32,6 +32,8 @@ class RegistryBackend(Protocol):
     ) -> None: ...
 
     async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution: ...
+
+    async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes: ...
 
     async def push(
         self,
@@ -111,6 +113,9 @@ def routes(backend: RegistryBackend, importer: ImportBackend, drives: Pushed) ->
     async def distribution(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.distribution(_name(request), auth_config(request)))
 
+    async def volumes(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.image_volumes(_name(request), auth_config(request)))
+
     async def search(request: web.Request) -> web.StreamResponse:
         limit, wanted = integer(request, "limit") or SEARCH_LIMIT, dict(filters(request, SEARCH_FILTERS))
         nothing_automated = version_of(request) >= (1, 44)
@@ -137,6 +142,7 @@ def routes(backend: RegistryBackend, importer: ImportBackend, drives: Pushed) ->
         Route("POST", "/images/create", create, cancellable=True),
         Route("POST", "/images/{name:.+}/push", push, cancellable=True),
         Route("GET", "/distribution/{name:.+}/json", distribution),
+        Route("GET", "/distribution/{name:.+}/volumes", volumes),
     ]
 
 

@@ -176,8 +176,8 @@ def _entries(spec: ServiceSpec) -> dict[str, Any]:
     for path, value in flat(spec).items():
         name = path.removeprefix(_DEFAULT_NAMES).removeprefix("TaskTemplate.")
         name = "ContainerLabels" if path == f"{_DEFAULT_NAMES}Labels" else name
-        if name == "ContainerLabels" and spec.task_template.pinned_image is not None:
-            value = {key: each for key, each in value.items() if key != IMAGE_ID}  # shown as PinnedImage
+        if name == "ContainerLabels" and (pin := spec.task_template.pinned_image) is not None:
+            value = {key: each for key, each in value.items() if (key, each) != (IMAGE_ID, pin.id)}  # as PinnedImage
         elif name == "Env":
             value = dict(each.partition("=")[::2] for each in value)
         elif name in ("Secrets", "Configs"):

@@ -7,16 +7,19 @@ import contextlib
 import re
 import socket
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from api.errors import Cancelled, InvalidArgument, NotInSwarm
-from daemon.commands.deploy import images, placement
+from daemon.commands.deploy import anonymous, images
+from daemon.commands.deploy.builds import built
 from daemon.commands.deploy.changes import Changes
+from daemon.commands.deploy.cluster import survey
 from daemon.commands.deploy.compose import Project
 from daemon.commands.deploy.model import Client, Stack
+from daemon.commands.deploy.placement import Placer
 from daemon.commands.deploy.rollout import Rollout, printable
 from daemon.commands.deploy.stack import translate
-from daemon.commands.deploy.swarm import Json, services_of
+from daemon.commands.deploy.swarm import Deployed, Json, services_of
 from daemon.commands.remote import Remote, add_host_argument
 
 TIMEOUT_S = 600
@@ -37,6 +40,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--prune", action="store_true", help="remove services that are not in the file")
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
+    add("--allow-empty-volumes", action="store_true", help="only warn if a service might start without its data")
     add("-d", "--detach", action="store_true", help="submit all services at once, and do not wait")
     add(
         "--timeout",
@@ -72,13 +76,32 @@ def _deploy(remote: Remote, given: argparse.Namespace) -> str:
     project = Project(
         given.name, remote.environment, files=given.file, env_files=given.env_file, profiles=given.profile
     )
-    stack = _read(project, remote, info, given)
-    if any(service.build for service in stack.services) and not given.no_build:
-        remote.disconnect()  # a build may outlast an idle connection
-        project.build(pull=given.pull)
-    current = services_of(remote, stack.name)
-    _warn(images.pin(remote, each, current.get(each.spec.name), pull=given.pull) for each in stack.services)
-    _warn(placement.pin(remote, stack, current, info["Swarm"]["NodeID"]))
+    config = project.config()
+    stack = _read(project, config, remote, info, given)
+    to_build = {} if given.no_build else config["services"]
+    with built(remote, project, stack.name, to_build, pull=given.pull, dry_run=given.dry_run) as builds:
+        current = services_of(remote, stack.name)
+        for service in stack.services:
+            _warn([images.pin(remote, service, current.get(service.spec.name), builds, pull=given.pull)])
+            _warn(anonymous.keep(remote, service, current.get(service.spec.name)))
+        _place(Placer(stack, current, survey(remote, stack, current, info["Swarm"]["NodeID"])), given)
+        return _roll_out(remote, stack, current, given)
+
+
+def _place(placer: Placer, given: argparse.Namespace) -> None:
+    placer.place()
+    _warn(placer.notes)
+    if placer.risks and not given.allow_empty_volumes:
+        lines = [
+            "nothing was deployed, because these services might start without their data:",
+            *(f"  {each}" for each in placer.risks),
+            "Choose a copy with deploy.placement.constraints, remove the other copies, or pass --allow-empty-volumes",
+        ]
+        raise InvalidArgument("\n".join(map(printable, lines)))
+    _warn(f"{each} (ignored)" for each in placer.risks)
+
+
+def _roll_out(remote: Remote, stack: Stack, current: Mapping[str, Deployed], given: argparse.Namespace) -> str:
     changes = Changes(remote, stack, current, prune=given.prune)
     lines, refusals = changes.check()
     _warn(changes.notes)
@@ -100,7 +123,7 @@ def _deploy(remote: Remote, given: argparse.Namespace) -> str:
     )
 
 
-def _read(project: Project, remote: Remote, info: Json, given: argparse.Namespace) -> Stack:
+def _read(project: Project, config: Json, remote: Remote, info: Json, given: argparse.Namespace) -> Stack:
     client = Client(
         read=project.read,
         variable=project.variable,
@@ -109,7 +132,7 @@ def _read(project: Project, remote: Remote, info: Json, given: argparse.Namespac
         is_manager=remote.is_local and info["Name"] == socket.gethostname(),  # a socket can be forwarded
         salt=info["Swarm"]["Cluster"]["ID"].encode(),
     )
-    stack, findings = translate(given.name, project.config(), client)
+    stack, findings = translate(given.name, config, client)
     _warn(findings.notes)
     if findings.unsupported and not given.ignore_unsupported:
         lines = [

@@ -7,6 +7,7 @@ import os
 import stat
 import subprocess
 import sys
+import tempfile
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
@@ -55,11 +56,20 @@ class Project:
         sys.stderr.write(done.stderr)  # warnings, such as for a variable that is not set
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
-    def build(self, *, pull: bool) -> None:
-        """Compose's output goes to the user. Raises InvalidArgument."""
-        command = [*self._command, "build", *["--pull"] * pull]
-        if subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, check=False).returncode:
-            raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
+    def build(self, changes: Mapping[str, str], *, pull: bool) -> None:
+        """`changes`: by service, YAML that overrides its keys. Compose's output goes to the user. Raises
+        InvalidArgument."""
+        merged = self._run("config")  # the files that Compose finds by itself cannot be combined with --file
+        if merged.returncode:
+            raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
+        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
+            override.write("services:\n" + "".join(f"  {json.dumps(name)}: {each}\n" for name, each in changes.items()))
+            override.flush()
+            command = [word for word in self._command if not word.startswith("--file=")]
+            command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
+            command += ["build", *["--pull"] * pull]
+            if subprocess.run(command, env=self._environment, input=merged.stdout.encode(), check=False).returncode:
+                raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
 
     def _run(
         self, *arguments: str, options: bool = True, directory: Path | None = None

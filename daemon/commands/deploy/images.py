@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from urllib.parse import quote
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, ShoalError
 from api.types.swarm import ServiceSpec
-from daemon.commands.deploy.model import IMAGE, IMAGE_ID, StackService
+from daemon.commands.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
 from daemon.commands.deploy.swarm import Deployed, Json
 from daemon.commands.logins import auth_header
 from daemon.commands.remote import Remote
 
 
-def pin(remote: Remote, service: StackService, current: Deployed | None, *, pull: bool) -> str:
-    """Change the service's spec. Returns a warning, or "".
+def pin(
+    remote: Remote, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
+) -> str:
+    """Change the service's spec. Returns a warning, or "". `builds`: from `builds.built`.
 
     An image that was built or loaded on the manager is identified by its ID. A tag of a registry keeps the digest that
     the service has, so that deploying an application does not upgrade its database, unless `pull` asks for that.
@@ -23,7 +26,7 @@ def pin(remote: Remote, service: StackService, current: Deployed | None, *, pull
     name = service.spec.labels[IMAGE]
     if "@" in name:
         return ""
-    local = local_image(remote, name)
+    local = local_image(remote, builds.get(tagged(name), name))
     if service.build and local is None:
         raise InvalidArgument(
             f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
@@ -46,6 +49,15 @@ def pin(remote: Remote, service: StackService, current: Deployed | None, *, pull
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
     _set(service, f"{name}@{found['Descriptor']['digest']}")
     return ""
+
+
+def volumes_of(remote: Remote, spec: ServiceSpec) -> list[str]:
+    """The paths of the pinned image's `VOLUME` instructions. Raises ShoalError."""
+    container = spec.task_template.container_spec
+    if (local := local_image(remote, container.labels.get(IMAGE_ID, container.image))) is not None:
+        return list(local["Config"].get("Volumes") or ())
+    path = f"/distribution/{quote(container.image, safe='/:@')}/volumes"
+    return list(remote.call("GET", path, headers=auth_header(spec.labels[IMAGE]))["Volumes"])
 
 
 def local_image(remote: Remote, name: str) -> Json | None:

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import PurePosixPath
 from typing import Final
 
 import msgspec
 
 from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
-from api.types.swarm import ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 
 STACK: Final = "com.docker.stack.namespace"
 IMAGE: Final = "com.docker.stack.image"
 """On a service: its image as the file names it."""
-IMAGE_ID: Final = "com.docker.compose.image"
-"""On containers: the ID of a local image. A rebuild changes it, and so replaces the tasks."""
+IMAGE_ID: Final = IMAGE_ID_LABEL
+"""A rebuild changes it, and so replaces the tasks."""
+ANONYMOUS: Final = "com.docker.stack.anonymous"
+"""On a volume that the file does not name: its path in the container."""
+VOLUMES: Final = "shoal.volumes"
 SOURCE: Final = "com.docker.stack.source"
 """On a secret or config: its name without the version."""
 ONE_OFF: Final = "com.docker.compose.oneoff"
 """On the temporary services of `shoald run`."""
+_WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
 
 
 class Client(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,9 +57,14 @@ class StackService(msgspec.Struct, kw_only=True):
     after: list[str]
     """The full names of the services that must be ready first."""
     build: bool = False
+    """The deployment builds its image, for this service or another one."""
     pull: bool = False
+    has_order: bool = False
+    """The file sets the order of updates."""
     needs_project: bool = False
     """It bind-mounts a path of the project, which only this node has."""
+    directories: list[str] = []
+    """The other paths of a node in which it keeps data."""
     shared_volume: str = ""
     """A local volume that another service also mounts."""
 
@@ -66,3 +76,12 @@ class Stack(msgspec.Struct, kw_only=True):
     networks: list[NetworkCreate] = []
     external_networks: list[str] = []
     files: list[File] = []
+
+
+def tagged(image: str) -> str:
+    return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
+
+
+def holds_data(path: str) -> bool:
+    """False for sockets, devices, the kernel's files and the time zone."""
+    return not path.endswith(".sock") and not any(PurePosixPath(path).is_relative_to(each) for each in _WITHOUT_DATA)

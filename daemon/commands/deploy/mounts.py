@@ -15,7 +15,7 @@ from api.types.swarm import (
 from base.text import size
 from daemon.commands.deploy.document import Section
 from daemon.commands.deploy.files import Files
-from daemon.commands.deploy.model import STACK, Client
+from daemon.commands.deploy.model import STACK, Client, holds_data
 
 
 class Mounts:
@@ -27,6 +27,7 @@ class Mounts:
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
         self.needs_project = False
+        self.directories: list[str] = []
         kinds = {"volume": self._volume, "bind": self._bind, "tmpfs": self._tmpfs}
         for entry in service.sections("volumes"):
             entry.get("consistency")  # has an effect on macOS only
@@ -54,6 +55,9 @@ class Mounts:
                 labels |= declared.pairs("labels") | {STACK: self._stack}
             if "driver" in declared or "driver_opts" in declared:
                 driver = Driver(name=declared.text("driver", "local"), options=declared.pairs("driver_opts"))
+                device = driver.options.get("device", "")
+                if "bind" in driver.options.get("o", "").split(",") and not self._use_path(entry, device, mount):
+                    return
         settings = VolumeOptions(
             no_copy=options.flag("nocopy"), subpath=options.text("subpath"), labels=labels, driver_config=driver
         )
@@ -71,23 +75,32 @@ class Mounts:
             read_only_non_recursive=recursive == "writable",
             read_only_force_recursive=recursive == "readonly",
         )
-        if self._client.is_project_path(mount.source):
-            if mount.read_only and (mode := self._client.file_mode(mount.source)) is not None:
-                self._copy(mount, mode)
-                return
-            if not self._client.is_manager:
-                entry.refuse(
-                    "source",
-                    f"{mount.source} is on this machine, not on the swarm's nodes. COPY it into the image, "
-                    "use a named volume, or mount single files with :ro",
-                )
-                return
-            self.needs_project = True
+        copied = mount.read_only and self._client.is_project_path(mount.source)
+        if copied and (mode := self._client.file_mode(mount.source)) is not None:
+            self._copy(mount, mode)
+            return
+        if not self._use_path(entry, mount.source, mount):
+            return
         self.mounts.append(
             Mount(
                 type="bind", source=mount.source, target=mount.target, read_only=mount.read_only, bind_options=settings
             )
         )
+
+    def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
+        """Records what a path of a host means for the placement. Returns False if it is refused."""
+        if not self._client.is_project_path(path):
+            self.directories += [path] if holds_data(path) and not mount.read_only else []
+        elif self._client.is_manager:
+            self.needs_project = True
+        else:
+            entry.refuse(
+                "source",
+                f"{path} is on this machine, not on the swarm's nodes. COPY it into the image, "
+                "use a named volume, or mount single files with :ro",
+            )
+            return False
+        return True
 
     def _copy(self, mount: Mount, mode: int) -> None:
         """A file that not all users may read becomes a secret, whose data the API never shows."""

@@ -16,7 +16,7 @@ from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.wire.stdcopy import Deframer
 from base.clock import NS
 from daemon.commands.deploy.changes import Changes
-from daemon.commands.deploy.model import IMAGE, StackService
+from daemon.commands.deploy.model import IMAGE, IMAGE_ID, StackService
 from daemon.commands.deploy.progress import Phase, Progress, judge, reason
 from daemon.commands.deploy.swarm import Json, deployed, tasks_of
 from daemon.commands.logins import auth_header
@@ -115,6 +115,8 @@ class Rollout:
             if sent:
                 self._update(identifier, spec, headers, built=service.build)
         view = self._remote.get(f"/services/{identifier}")
+        if service.build and sent:
+            _check_build(view)
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
         iteration = view.get("JobStatus", {}).get("JobIteration")
         return _Watch(identifier, view["Spec"]["TaskTemplate"], iteration, old, sent, monitor / NS)
@@ -190,6 +192,16 @@ class Rollout:
             if not task["Spec"]["ContainerSpec"].get("TTY"):
                 data = b"".join(piece for _, piece in Deframer().receive_data(data))
             yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
+
+
+def _check_build(view: Json) -> None:
+    """A manager of release 0.2.0 pins what the name stands for when the request arrives."""
+    planned = view["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels", {}).get(IMAGE_ID)
+    if planned and (pinned := view.get("PinnedImage", {}).get("ID", planned)) != planned:
+        raise InvalidArgument(
+            f"{view['Spec']['Name']} got the image {pinned} instead of {planned}, because another build has taken its "
+            "name. Deploy again"
+        )
 
 
 def printable(text: str) -> str:

@@ -35,7 +35,7 @@ from base.clock import NS
 from daemon.commands.deploy.container import container_spec
 from daemon.commands.deploy.document import Section
 from daemon.commands.deploy.files import Files
-from daemon.commands.deploy.model import IMAGE, STACK, Client, StackService
+from daemon.commands.deploy.model import IMAGE, STACK, VOLUMES, Client, StackService
 from daemon.commands.deploy.mounts import Mounts
 
 COMPLETED: Final = "service_completed_successfully"
@@ -79,8 +79,8 @@ def translate(stack: str, name: str, document: Section, files: Files, client: Cl
     labels = run_labels | port_labels
     if after:
         labels["shoal.after"] = ",".join(_short(other) + ":completed" * completed for other, completed in after.items())
-    if not mode.on_each_node and writable_local_volumes(container.mounts):
-        labels["shoal.volumes"] = "stay"
+    if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
+        labels[VOLUMES] = "stay"
     labels |= {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
     labels |= deploy.pairs("labels") | {STACK: stack, IMAGE: image}
     template = TaskSpec(
@@ -99,7 +99,9 @@ def translate(stack: str, name: str, document: Section, files: Files, client: Cl
         after=[f"{stack}_{_short(other)}" for other in after],
         build=service.get("build") is not None,
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
+        has_order="order" in deploy.section("update_config"),
         needs_project=mounts.needs_project,
+        directories=mounts.directories,
     )
 
 
@@ -266,6 +268,15 @@ def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
     order = "start-first" if _can_overlap(spec) else "stop-first"
     update = _update_config(deploy.section("update_config"), "pause" if ends else "rollback", order)
     rollback = _update_config(deploy.section("rollback_config"), "pause", update.order)
+    return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def with_data(service: StackService) -> ServiceSpec:
+    """The defaults for a service that gets its first writable volume after the translation."""
+    spec = replace(service.spec, labels={VOLUMES: "stay"} | service.spec.labels)
+    if service.has_order or spec.update_config is None or spec.rollback_config is None:
+        return spec
+    update, rollback = (replace(each, order="stop-first") for each in (spec.update_config, spec.rollback_config))
     return replace(spec, update_config=update, rollback_config=rollback)
 
 

@@ -14,7 +14,7 @@ from api.types.swarm import NODE_NETWORKS
 from daemon.commands.deploy import service
 from daemon.commands.deploy.document import Findings, Section
 from daemon.commands.deploy.files import Files
-from daemon.commands.deploy.model import STACK, Client, Stack, StackService
+from daemon.commands.deploy.model import IMAGE, STACK, Client, Stack, StackService, tagged
 
 
 def translate(name: str, config: Mapping[str, Any], client: Client) -> tuple[Stack, Findings]:
@@ -29,6 +29,9 @@ def translate(name: str, config: Mapping[str, Any], client: Client) -> tuple[Sta
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
     _mark_shared_volumes(services)
+    built = {tagged(each.spec.labels[IMAGE]) for each in services if each.build}
+    for each in services:
+        each.build = tagged(each.spec.labels[IMAGE]) in built
     stack = Stack(name=name, services=_ordered(services))
     stack.files = list({(file.kind, file.spec.name): file for file in files.used.values()}.values())
     used = {attachment.target for each in services for attachment in each.spec.task_template.networks}

@@ -40,3 +40,9 @@ def tasks_of(remote: Remote, service_id: str) -> list[Json]:
     """The oldest first."""
     tasks: list[Json] = remote.get("/tasks", filters={"service": [service_id]})
     return sorted(tasks, key=lambda task: parse_time(task["CreatedAt"]))
+
+
+def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:
+    """Without a count in the file, a service keeps its own."""
+    modes = (each.mode.replicated for each in (spec, *([current.spec] if current else ())))
+    return next((mode.replicas for mode in modes if mode is not None and mode.replicas is not None), 1)

@@ -1,22 +1,21 @@
-"""`shoald deploy` and `shoald run` on two nodes without a registry, with the README's example."""
+"""`shoald deploy` and `shoald run` on two nodes."""
 
 from __future__ import annotations
 
 import json
 import shlex
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from lab import swarm
-from lab.lab import running
+from lab.lab import Lab, running
 from lab.paths import NEWER, ROOT, newer
 from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.support.deploy import SHOALD
-
-pytestmark = pytest.mark.thorough
 
 ON_THE_WORKER = """
 services:
@@ -28,21 +27,65 @@ services:
 volumes: {data: }
 """
 
+DATABASE = """
+services:
+  db:
+    image: busybox
+    init: true
+    command: sleep 1d
+    volumes: ["data:/data"]
+    deploy: {update_config: {monitor: 300ms}}
+volumes: {data: }
+"""
 
+
+def on_the_manager(lab: Lab, project: Path, *words: str, status: int = 0) -> str:
+    """Runs `shoald`. Returns its stdout, or after a failure its stderr."""
+    plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
+    (project.parent / "config.json").write_text(json.dumps(plugins))
+    prologue = f"cd {project}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={project.parent}"
+    command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOALD, *words])} </dev/null"
+    done = lab.run("m1", "bash", "-ec", command, timeout_s=100)
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stderr if status else done.stdout
+
+
+def test_a_service_starts_where_its_data_is(tmp_path: Path) -> None:
+    (project := tmp_path / "shop").mkdir()
+    (project / "Dockerfile").write_text("FROM busybox\nVOLUME /rows\n")
+    with running(f"{RUN}-data", managers=1, workers=1) as lab:
+        swarm.form(lab)
+        image = f"{lab.host('registry').address}:5000/rows"
+        for words in (("build", "-t", image, str(project)), ("push", image), ("rmi", image)):
+            lab.docker("m1", *words)
+        text = DATABASE.replace("busybox", image)
+        (project / "compose.yaml").write_text(text)
+        shoald = partial(on_the_manager, lab, project)
+        lab.docker("w1", "run", "--rm", "-v", "shop_data:/data", "busybox", "touch", "/data/row")
+        lab.docker(
+            "m1", "service", "create", "--constraint=node.role==worker", "busybox", "sleep", "1d"
+        )  # m1 has fewer
+        lab.docker("m1", "volume", "create", "shop_data")
+        assert "volume shop_data is on m1 and w1" in shoald("deploy", "shop", status=1)
+        lab.docker("m1", "volume", "rm", "shop_data")
+        shoald("deploy", "shop")
+        assert shoald("run", "shop_db", "--", "ls", "/data") == "row\n"
+        assert "nothing would change" in shoald("deploy", "--dry-run", "shop")
+        assert "shop_db_rows-" in lab.docker("w1", "volume", "ls"), "the VOLUME of an image that only the registry had"
+
+        (project / "compose.yaml").write_text(text.replace("  db:", "  renamed:"))
+        shoald("deploy", "--prune", "shop")
+        assert shoald("run", "shop_renamed", "--", "ls", "/data") == "row\n"
+
+
+@pytest.mark.thorough
 def test_an_app_from_source_runs_on_two_nodes(tmp_path: Path) -> None:
+    """The README's example, without a registry."""
     project = shutil.copytree(ROOT / "examples/hello", tmp_path / "hello")
     (project / "compose.override.yaml").write_text(ON_THE_WORKER)
-    plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
-    (tmp_path / "config.json").write_text(json.dumps(plugins))
-    prologue = f"cd {project}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={tmp_path}"
     with running(f"{RUN}-deploy", managers=1, workers=1, registry=False) as lab:
         swarm.form(lab)
-
-        def shoald(*words: str) -> str:
-            command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOALD, *words])} </dev/null"
-            done = lab.run("m1", "bash", "-ec", command, timeout_s=100)
-            assert done.returncode == 0, done.stdout + done.stderr
-            return done.stdout
+        shoald = partial(on_the_manager, lab, project)
 
         def pages(host: str) -> set[str]:
             tasks = lab.docker(host, "ps", "-qf", "name=hello_web").split()

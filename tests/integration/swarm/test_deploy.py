@@ -61,6 +61,18 @@ services:
     command: sleep 1d
     deploy: {update_config: {monitor: 300ms}, restart_policy: {delay: 100ms}}
 """
+BUILT = """
+x-app: &app
+  image: plan-app
+  init: true
+  command: sleep 1d
+  depends_on: {migrate: {condition: service_completed_successfully}}
+  deploy: {update_config: {monitor: 300ms}}
+services:
+  migrate: {image: busybox, command: "sh -c 'until [ -e /done ]; do sleep 0.1; done'"}
+  web: {<<: *app, build: .}
+  worker: {<<: *app}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -98,8 +110,56 @@ def test_an_app_is_built_deployed_and_updated(api: Api, project: Project) -> Non
     assert "update service shop_web: its tasks will be replaced" in output
     assert "shop_migrate  1/1 completed (unchanged)" in output
     assert "second key" not in output
+    assert [each for each in project.docker("images", "--format={{.Repository}}").split() if "sho" in each] == [
+        "shop-web"
+    ]
     assert project.run("shop_web", "--", "sh", "-c", "wget -qO- web; cat /run/secrets/key") == "two\nsecond key\n"
     assert names(api, "services") == ["shop_db", "shop_migrate", "shop_web"]
+
+
+def test_only_the_planned_build_runs(project: Project) -> None:
+    project.write({"compose.yaml": BUILT, "Dockerfile": "FROM busybox\nCOPY version /\n", "version": "main"})
+    command = [SHOALD, "deploy", "plan"]
+    with subprocess.Popen(command, cwd=project.directory, env=project.environment, stdout=subprocess.DEVNULL) as first:
+        try:
+            job = until(lambda: project.docker("ps", "-qf", "name=plan_migr") or None, timeout_s=90, what="the job")
+            project.write({"version": "other"})
+            project.docker("build", "-qt", "plan-app", str(project.directory))
+            project.docker("exec", "-d", job.strip(), "touch", "/done")
+            assert first.wait(90) == 0
+        finally:
+            first.kill()
+    assert [project.run(name, "--", "cat", "/version") for name in ("plan_web", "plan_worker")] == ["main"] * 2
+
+    project.write({"version": "main"})
+    project.deploy("plan")
+    named = ("images", "--filter=dangling=false", "--format={{.Repository}}:{{.Tag}}={{.ID}}")
+    images = set(project.docker(*named).split())
+    project.write({"version": "branch"})
+    assert project.deploy("--dry-run", "plan").count("PinnedImage: sha256:") == 2
+    assert set(project.docker(*named).split()) == images
+    project.docker("service", "update", "-d", "--env-add=A=1", "plan_web")
+    assert project.run("plan_web", "--", "cat", "/version") == "main"
+
+
+@pytest.mark.parametrize("earlier_command", [False, True])
+def test_anonymous_volumes_survive_an_update(project: Project, earlier_command: bool) -> None:
+    def in_task(script: str) -> str:
+        return project.docker("exec", project.docker("ps", "-qf", f"name={stack}_app").strip(), "sh", "-c", script)
+
+    stack = f"anonymous{earlier_command:d}"
+    text = SLEEPER.replace("busybox", "with-volume") + "    volumes: [/data]\n    environment: {A: one}\n"
+    project.write({"compose.yaml": text, "Dockerfile": "FROM busybox\nVOLUME /db\n"})
+    project.docker("build", "-qt", "with-volume", str(project.directory))
+    if earlier_command:
+        project.docker("stack", "deploy", "--detach=false", "-c", str(project.directory / "compose.yaml"), stack)
+    else:
+        project.deploy(stack)
+    in_task("echo 1 >/data/a; echo 2 >/db/b")
+    project.replace("compose.yaml", "one", "two")
+    project.deploy(stack)
+    assert in_task("echo $A; cat /data/a /db/b; true").split() == ["two", "1", "2"]
+    assert "nothing would change" in project.deploy("--dry-run", stack)
 
 
 @pytest.mark.thorough
@@ -119,7 +179,6 @@ def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: A
     assert project.run("same_web", "--", "cat", "/run/secrets/key") == "second"
 
 
-@pytest.mark.thorough
 def test_a_failed_update_is_explained_and_rolled_back(project: Project) -> None:
     project.write(SHOP)
     project.deploy("bad")
@@ -132,7 +191,6 @@ def test_a_failed_update_is_explained_and_rolled_back(project: Project) -> None:
     assert project.run("bad_web", "--", "cat", "/www/index.html") == "one\n", "the service's build, not the newest"
 
 
-@pytest.mark.thorough
 def test_a_failed_migration_stops_the_deployment_and_is_tried_again(api: Api, project: Project) -> None:
     project.write(SHOP)
     project.deploy("mig")

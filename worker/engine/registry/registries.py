@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 
 from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
-from api.types.distribution import Distribution
+from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import SearchResult
 from base.histogram import LONG_S, DurationHistogram
 from worker.engine.images import reference as image_reference
 from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import ImageConfig
-from worker.engine.images.platforms import Platform, wanted_platform
+from worker.engine.images.platforms import HOST, Platform, wanted_platform
 from worker.engine.images.progress import Report, silent
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
@@ -149,6 +149,11 @@ class Registries:
     async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution:
         """ "Get image information from the registry"; see `distribution.distribution`."""
         return await distribution(image_reference.parse(name).tagged(), auth, self.config)
+
+    async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes:
+        """The paths of the image's `VOLUME` instructions, without a pull."""
+        image, _ = await self.puller.look(image_reference.parse(name).tagged(), auth, HOST)
+        return ImageVolumes(volumes=sorted((image.config or {}).get("Volumes") or ()))
 
     async def search(
         self, term: str, limit: int, filters: Mapping[str, Sequence[str]], auth: AuthConfig | None = None
