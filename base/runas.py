@@ -13,6 +13,16 @@ sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from base import privileges
 
+
+def run(user: int, argv: list[str]) -> None:
+    """The program may lie below a directory that only root can enter, such as /root. Raises OSError."""
+    program = os.open(argv[0], os.O_PATH)
+    privileges.become(user)
+    os.execve(argv[0] if os.access(argv[0], os.X_OK) else program, argv, os.environ)
+
+
 if __name__ == "__main__":
-    privileges.become(int(sys.argv[1]))
-    os.execv(sys.argv[2], sys.argv[2:])
+    try:
+        run(int(sys.argv[1]), sys.argv[2:])
+    except OSError as error:
+        sys.exit(f"cannot run {sys.argv[2]} as the unprivileged user {sys.argv[1]}: {error.strerror}")

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,6 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from api.errors import InvalidArgument
+from base.unprivileged import User
+from daemon.stackcli import stack
 from lab.paths import tool
 from tests.integration.shoald import Api, running
 from tests.support.metrics import metrics
@@ -141,6 +145,18 @@ def test_a_compose_file_of_the_web_ui_reads_no_files_of_root_s(api: Api, tmp_pat
     assert "service shop_web would be made" in told("plan", Path("/etc/hostname"))
     assert told("deploy", Path("/etc/hostname")).strip() == ""
     assert len(api.ok("GET", "/configs")) == 2, "the note, and the compose file"
+
+
+def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (private := tmp_path / "private").mkdir(mode=0o700)
+    docker = Path(shutil.copy(tool("docker"), private))
+    monkeypatch.setenv("PATH", str(private))
+    assert "Usage:" in stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
+    docker.chmod(0o700)
+    with pytest.raises(
+        InvalidArgument, match=r"^cannot run .*docker as the unprivileged user 65523: Permission denied$"
+    ):
+        stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
 
 
 def test_metrics(api: Api) -> None:
