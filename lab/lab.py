@@ -130,7 +130,7 @@ class Lab:
         base = base_environment()
         return base | {
             "DOCKER_HOST": f"unix://{engines.SOCKETS[self.state().engine]}",
-            "PATH": f"{base['PATH']}:{TOOLS / 'bin'}:{VENV_BIN}",  # the machine's own programs come first
+            "PATH": f"{base['PATH']}:{TOOLS / 'bin'}:{HTTP_TOOLS}:{VENV_BIN}",  # the machine's own programs come first
         }
 
     def run(self, host: str, *argv: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
