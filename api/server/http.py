@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Awaitable, Callable, Collection
 from typing import Any, TypeVar, cast
 
@@ -47,6 +48,7 @@ __all__ = [
 ]
 
 log = logging.getLogger(__name__)
+_LONG_NUMBER = re.compile(rb"[0-9]{19}")
 
 T = TypeVar("T")
 JSON_BODY_BYTES_MAX = 16 * 1024 * 1024
@@ -77,6 +79,18 @@ async def read_json(request: web.Request, kind: type[T], *, optional: bool = Fal
     return decode_json(request, data, kind)
 
 
+def _check_integers(value: Any, path: str) -> None:
+    """JSON has integers of any size; the store and the messages between nodes have 64 bits."""
+    if isinstance(value, int) and not -(2**63) <= value < 2**64:
+        raise InvalidArgument(f"invalid request body: the number does not fit into 64 bits - at `{path}`")
+    if isinstance(value, dict):
+        for key, each in value.items():
+            _check_integers(each, f"{path}.{key}")
+    elif isinstance(value, list | tuple):
+        for at, each in enumerate(value):
+            _check_integers(each, f"{path}[{at}]")
+
+
 def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
     """A body, or a part of one, at the request's API version. Raises as `read_json`."""
     unknown: list[lenient.UnknownKey] = []
@@ -87,6 +101,8 @@ def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
     except msgspec.DecodeError as error:
         reason = "unexpected content after JSON" if "trailing characters" in str(error) else error
         raise InvalidArgument(f"invalid JSON: {reason}", once=f"invalid JSON: {error}") from None
+    if _LONG_NUMBER.search(data):
+        _check_integers(msgspec.to_builtins(value), "$")
     for key in unknown:
         if key.matters:
             raise NotSupported(f"{key.path} is not supported by this engine")

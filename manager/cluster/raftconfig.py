@@ -20,6 +20,9 @@ HEARTBEAT_TICKS = 2
 HEARTBEATS_MIN = 3
 """In an election timeout."""
 
+COUNT_MAX = 2**63 - 1
+"""The API has unsigned numbers, and SQLite signed ones."""
+
 DEFAULT = RaftConfig(limits=Limits(heartbeat_tick=HEARTBEAT_TICKS))
 """For a manager without knowledge of its swarm's settings."""
 
@@ -37,5 +40,5 @@ def raft_settings(settings: Wished, present: RaftConfig) -> RaftConfig:
         snapshot_interval=settings.snapshot_interval or present.snapshot_interval,
         log_entries_for_slow_followers=settings.log_entries_for_slow_followers
         or present.log_entries_for_slow_followers,
-        keep_old_snapshots=settings.keep_old_snapshots or 0,
+        keep_old_snapshots=min(settings.keep_old_snapshots or 0, COUNT_MAX),
     )
