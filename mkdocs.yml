@@ -50,5 +50,6 @@ nav:
       - design/http-proxy.md
       - design/volumes.md
       - design/raft.md
+      - design/background-tasks.md
       - releasing.md
       - DEPENDENCIES.md

@@ -448,7 +448,7 @@ class SwarmMember:
             else:
                 # Not an exit: if the log causes the error, it would take the engine of every manager down.
                 taskhealth.report_failure("swarm-member/manager", error)
-                self.error = f"the manager stopped, and is being restarted: {taskhealth.describe(error)}"
+                self.error = f"the manager stopped: {taskhealth.describe(error)}"
                 if ready.is_set():
                     self._keep_trying()
         finally:

@@ -93,5 +93,14 @@ def labels() -> list[Case]:
     return [Case(("Labels",), _context(name) | {name: value}) for name in known for value in LABEL_VALUES]
 
 
+def networks() -> list[Case]:
+    subnets = ("0.0.0.0/0", "10.9.0.0/30", "10.9.0.0/31", "255.255.255.255/32", "224.0.0.0/4", "::/0", "fd00::/127")
+    options = ("com.docker.network.driver.overlay.vxlanid_list", "com.docker.network.driver.mtu", "encrypted")
+    return [
+        *(Case(("IPAM", "Config", 0, key), subnet) for key in ("Subnet", "IPRange") for subnet in subnets),
+        *(Case(("Options",), {key: str(value)}) for key in options for value in (*INTEGERS, *TEXTS)),
+    ]
+
+
 def _context(name: str) -> dict[str, str]:
     return next((found for prefix, found in CONTEXTS.items() if name.startswith(prefix)), {})

@@ -13,11 +13,16 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import pytest_asyncio
 
+from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported
 from api.server.app import App
+from api.server.convert.overlay import network_spec
 from api.server.routers import node, overview, secret, service, swarm, task
+from api.types.network import NetworkCreate
+from api.types.secret import DependencySpec
 from api.types.swarm import NodeSpec, ServiceSpec, SwarmSpec
 from api.wire import versions
 from daemon.metrics.volumes import volume_metrics
@@ -43,6 +48,8 @@ SERVICE: dict[str, Any] = {
 SERVICE_CASES = [*boundaries.fields(ServiceSpec), *boundaries.labels()]
 SWARM_CASES = boundaries.fields(SwarmSpec)
 NODE_CASES = boundaries.fields(NodeSpec)
+NETWORK_CASES = [*boundaries.fields(NetworkCreate), *boundaries.networks()]
+SECRET_CASES = boundaries.fields(DependencySpec)
 KNOWN = {
     "TaskTemplate.ForceUpdate": 2**64,
     "Raft.KeepOldSnapshots": 2**64 - 1,
@@ -155,3 +162,31 @@ async def test_nodes(world: World, cases: list[Case]) -> None:
     for case in cases:
         if await world.update(f"/nodes/{world.swarm.hosts['w1'].identity.node_id}", case.applied, case):
             await world.check(str(case))
+
+
+@pytest.mark.parametrize("cases", batches(NETWORK_CASES, 30, 100))
+async def test_networks(world: World, cases: list[Case]) -> None:
+    """From behind the route, which needs a host's engine."""
+    for number, case in enumerate(cases):
+        base = {
+            "Name": f"net{number}",
+            "Driver": "overlay",
+            "IPAM": {"Config": [{"Subnet": f"10.{100 + number}.0.0/24"}]},
+        }
+        try:
+            body = msgspec.convert(case.applied(base), NetworkCreate)
+            network_id = await world.swarm.first.control().create_network(network_spec(body))
+        except (InvalidArgument, Forbidden, Conflict, NotFound, NotSupported):
+            continue
+        user = Case(("TaskTemplate", "Networks", 0, "Target"), network_id)
+        await world.post("/services/create", user.applied(SERVICE | {"Name": f"user{number}"}), case)
+    await world.check(list(map(str, cases)))
+
+
+@pytest.mark.parametrize("cases", batches(SECRET_CASES, 10, 100))
+async def test_secrets(world: World, cases: list[Case]) -> None:
+    for number, case in enumerate(cases):
+        base = {"Name": f"secret{number}", "Data": "eA==", "Labels": {"shoal.follow": "true"}}
+        await world.post("/secrets/create", case.applied(base), case)
+    await world.get("/secrets")
+    await world.check(list(map(str, cases)))

@@ -1,0 +1,56 @@
+"""A member of a swarm comes back from unexpected errors of its manager and its agent."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+
+from api.types.cluster import SwarmInit
+from api.types.objects import NodeDescription, NodeState
+from base import taskhealth
+from daemon.swarm import node
+from tests.unit.daemon.nodes import Node, until
+from tests.unit.manager.swarm import Swarm, free_addr, service_spec
+from worker.agent import agent
+
+
+async def test_the_manager_starts_again_after_an_error_in_raft(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node, "PROMOTION_RETRY_S", 0.1)
+    host, addr = Node(tmp_path), free_addr()
+    async with host.up() as membership:
+        await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
+        first = membership.manager()
+
+        def fail() -> None:
+            raise OverflowError("too large")
+
+        monkeypatch.setattr(first.raft, "_maybe_yield_leadership", fail)
+        await until(lambda: "OverflowError: too large" in membership.info().error)
+        assert any(each.task == "swarm-member/manager" for each in taskhealth.problems())
+        await until(lambda: membership.info().control_available and not membership.info().error)
+        await membership.manager().control.create_service(service_spec())
+        await until(lambda: bool(host.engine.boxes))
+
+
+async def test_the_agent_survives_a_description_that_cannot_be_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(agent, "DESCRIBE_S", 0.05)
+    async with Swarm(tmp_path) as swarm:
+        host, errors = swarm.first, [OSError(errno.EMFILE, "Too many open files")] * 2
+        await swarm.until_state(host, NodeState.READY)
+
+        def describe(_: object) -> NodeDescription:
+            if errors:
+                raise errors.pop()
+            return NodeDescription(hostname="renamed")
+
+        monkeypatch.setattr(type(host), "description", property(describe), raising=False)
+
+        async def is_renamed() -> bool:
+            found = await host.control().get_node(host.identity.node_id)
+            return found.description is not None and found.description.hostname == "renamed"
+
+        await swarm.until(is_renamed)
