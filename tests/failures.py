@@ -1,5 +1,6 @@
 """Names the tests that failed, so that script/test can run them once more: `-p tests.failures`, with
-SHOAL_TEST_FAILURES=FILE. The file has one node id a line."""
+SHOAL_TEST_FAILURES=FILE. The file has one node id a line. SHOAL_TEST_COUNTS=FILE appends the numbers of passed,
+failed and skipped tests to that file."""
 
 from __future__ import annotations
 
@@ -13,6 +14,18 @@ def pytest_configure(config: pytest.Config) -> None:
     file = os.environ.get("SHOAL_TEST_FAILURES")
     if file and not hasattr(config, "workerinput"):  # workers of pytest-xdist report to the process that began them
         config.pluginmanager.register(Failures(Path(file)))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    file = os.environ.get("SHOAL_TEST_COUNTS")
+    if file and not hasattr(config, "workerinput"):
+
+        def tests(*outcomes: str) -> set[str]:
+            return {report.nodeid for outcome in outcomes for report in terminalreporter.stats.get(outcome, ())}
+
+        failed = tests("failed", "error")
+        with open(file, "a") as counts:
+            counts.write(f"{len(tests('passed', 'xfailed') - failed)} {len(failed)} {len(tests('skipped'))}\n")
 
 
 class Failures:

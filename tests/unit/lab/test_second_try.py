@@ -70,6 +70,13 @@ def test_waits():
         assert time.monotonic() < deadline
         time.sleep(0.05)
 """
+SLOW = """
+import pytest
+
+@pytest.mark.thorough
+def test_slow():
+    pass
+"""
 ELEVEN_FAIL = """
 import pytest
 
@@ -191,3 +198,41 @@ def test_fail_fast_goes_on_after_an_flaky_test_and_stops_after_a_failed_one(tree
     assert code == 1
     assert summary[:2] == ["integration: ok", "differential: FAILED"]
     assert not any(line.startswith("kernel") for line in summary)
+
+
+def test_all_ends_with_a_table_that_names_what_cannot_run(tree: Path) -> None:
+    add(tree, "integration/test_one.py", PASSES + ALWAYS_FAILS + SLOW)
+    add(tree, "e2e/test_two.py", "import pytest\n@pytest.mark.skip\ndef test_skipped(): pass\n")
+    add(tree, "e2e/test_nothing_left.py", PASSES)
+    add(tree, "differential/test_three.py", PASSES)
+    (tree / "bin/uname").write_text("#!/bin/sh\necho aarch64\n")
+    (tree / "bin/uname").chmod(0o755)
+    code, _, summary = run(tree, "--all", "--only", "integration,e2e,thorough,kernel")
+    rows = [[*words[:4], " ".join(words[5:])] for words in map(str.split, summary[:5])]
+    assert (code, rows) == (
+        1,
+        [
+            ["stage", "passed", "failed", "skipped", "result"],
+            ["integration", "1", "1", "0", "FAILED"],
+            ["e2e", "1", "0", "1", "ok"],
+            ["thorough", "1", "0", "0", "ok"],
+            ["kernel", "-", "-", "-", "skipped (it needs an x86_64 machine)"],
+        ],
+    )
+
+
+def test_changed_runs_only_the_on_request_tests_of_the_changes(tree: Path) -> None:
+    shutil.copy(ROOT / "tests/changed.py", tree / "tests")
+    add(tree, "__init__.py", "")
+    add(tree, "e2e/test_deploy.py", SLOW + ALWAYS_FAILS)
+    add(tree, "e2e/test_other.py", SLOW.replace("pass", "assert False"))
+    (tree / ".gitignore").write_text("__pycache__\n")
+    git = ("git", "-c", "user.name=test", "-c", "user.email=test@example.test", "-c", "commit.gpgsign=false")
+    for words in (("init", "-q"), ("add", "."), ("commit", "-qm", "first")):
+        subprocess.run([*git, *words], cwd=tree, check=True, capture_output=True)
+    assert run(tree, "--changed", "HEAD")[:2] == (0, "test: no on-request tests belong to the changes since HEAD\n")
+    assert run(tree, "--changed", "absent")[0] == 2
+    (tree / "daemon/commands/deploy").mkdir(parents=True)
+    (tree / "daemon/commands/deploy/new.py").touch()
+    code, said, summary = run(tree, "--changed", "HEAD")
+    assert (code, [line.split()[:4] for line in summary[1:-1]]) == (0, [["thorough", "1", "0", "0"]]), said
