@@ -122,8 +122,11 @@ class Site:
         return [host for node in nodes for host in self.managed if self._node_ids[host] == node]
 
     def _is_complete(self) -> bool:
+        """All tasks run, and the nodes have applied that, which takes seconds on a busy machine."""
         wanted = self.replicas | {"agent": len(self.managed), "db": int("w2" in self.managed)}
-        return all(len(self._hosts_of(name)) == count for name, count in wanted.items())
+        if any(len(self._hosts_of(name)) != count for name, count in wanted.items()):
+            return False
+        return not any(cli(self.lab, host).http("GET", "/debug/node").value["NetworkLag"] for host in self.managed)
 
     def is_judged(self) -> bool:
         if not self.fault.has_managers:
