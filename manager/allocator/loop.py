@@ -155,7 +155,7 @@ class Allocator:
                 return
             ingress_endpoints: list[NetworkAttachment] = []
             for network_id in wanted:
-                address = addresses.take(network_id, for_container=False)
+                address = addresses.take(network_id, for_node=True)
                 if isinstance(address, nets.Exhausted):
                     log.error("no ingress address is available node=%s", node.id)
                     self._starved = True

@@ -210,8 +210,8 @@ class Addresses:
         self._used[network_id].add(address)
         return f"{address}/{own.prefixlen}"
 
-    def take(self, network_id: str, *, for_container: bool = True) -> str | Exhausted:
-        """A free address with its prefix length; in use from now on. A VIP or an ingress endpoint may get any free
+    def take(self, network_id: str, *, for_node: bool = False) -> str | Exhausted:
+        """A free address with its prefix length; in use from now on. A node's ingress endpoint may get any free
         address, because it accepts no connections from other nodes."""
         network = self._networks[network_id]
         used = self._used[network_id]
@@ -227,7 +227,7 @@ class Addresses:
             unsafe[address] = prefix
         if self._reuse is None or not unsafe:
             return Exhausted(network.spec.name)
-        reclaimed = self._reuse.reclaim(network_id, list(unsafe)) if for_container else next(iter(unsafe))
+        reclaimed = next(iter(unsafe)) if for_node else self._reuse.reclaim(network_id, list(unsafe))
         if isinstance(reclaimed, Reserved):
             self.waiting = True
             return Exhausted(network.spec.name, reclaimed.reason)
@@ -291,7 +291,7 @@ def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: 
     for network_id in sorted(network_ids, key=lambda each: list(had).index(each) if each in had else len(had)):
         known = had.get(network_id)
         if known is None:
-            address = addresses.take(network_id, for_container=False)
+            address = addresses.take(network_id)
             if isinstance(address, Exhausted):
                 return address
             known = VirtualIP(network_id=network_id, addr=address)

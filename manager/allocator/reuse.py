@@ -1,6 +1,6 @@
-"""When a freed address may go to another container (docs/design/network.md#reuse-of-addresses). Pure.
+"""When a freed address may be given out again (docs/design/network.md#reuse-of-addresses). Pure.
 
-Invariant: when a container gets an address, each node that may still send to the address's earlier holder has the
+Invariant: when a container or a service gets an address, each node that may still send to its earlier holder has the
 address in its `stale_addresses`.
 """
 

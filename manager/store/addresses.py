@@ -1,4 +1,4 @@
-"""The last use of each overlay address by a container, and the highest VXLAN ID. Pure.
+"""The last use of each overlay address by a container or as a VIP, and the highest VXLAN ID. Pure.
 
 The history follows from the applied changes, so every manager has it, and it costs no writes. No transaction is judged
 by it, so managers may differ in how much they remember: one of release 0.2.0 leaves it out of its snapshots.
@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from api.types.base import Record
-from api.types.objects import Attachment, Node, NodeState, SwarmNetwork, Task
+from api.types.objects import Attachment, Node, NodeState, Service, SwarmNetwork, Task
 from base.clock import NS
 
 KEPT_COUNT, KEPT_NS = 4096, 3600 * NS
 """A freed address is forgotten when it is beyond both, unless a node that is down may know it."""
+
+Holder = Service | Task | Attachment
 
 
 class AddressUse(Record, frozen=True, kw_only=True):
@@ -31,7 +33,9 @@ class AddressUse(Record, frozen=True, kw_only=True):
 
 
 def addresses_of(holder: object) -> set[tuple[str, str]]:
-    """The (network id, IPv4 address) pairs that a task or a standalone container holds."""
+    """The (network id, IPv4 address) pairs that a service, a task or a standalone container holds."""
+    if isinstance(holder, Service) and holder.endpoint is not None:
+        return {(vip.network_id, vip.addr.partition("/")[0]) for vip in holder.endpoint.virtual_ips}
     if isinstance(holder, Attachment):
         return {(holder.network_id, holder.address.partition("/")[0])}
     if isinstance(holder, Task) and not holder.status.state.terminal:
@@ -46,7 +50,7 @@ class AddressHistory:
         """The last changed comes last."""
         self._prune_at = 2 * KEPT_COUNT
 
-    def follow(self, old: Task | Attachment | None, new: Task | Attachment | None, index: int, time: int) -> None:
+    def follow(self, old: Holder | None, new: Holder | None, index: int, time: int) -> None:
         before, after = addresses_of(old), addresses_of(new)
         for key in sorted(before ^ after):
             holder, freed = (old, (index, time)) if key in before else (new, (0, 0))

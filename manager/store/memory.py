@@ -203,7 +203,7 @@ class Memory(Tables):
             return rejection
         changes = self.perform(index, transaction.time, transaction.actions)
         for change in changes:
-            if change.table in ("tasks", "guests"):
+            if change.table in ("services", "tasks", "guests"):
                 self.addresses.follow(change.old, change.new, index, self.time)
             elif change.table == "networks":
                 self.addresses.follow_network(change.new or change.old, removed=change.new is None)

@@ -12,7 +12,7 @@ from api.errors import Unavailable
 from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest
 from api.types.levels import LEVEL
-from api.types.objects import Node, NodeDescription, NodeState, SwarmNetwork, Task, TaskState
+from api.types.objects import Node, NodeDescription, NodeState, Service, SwarmNetwork, Task, TaskState
 from api.types.swarm import NetworkSpec
 from base.clock import NS
 from manager.allocator.loop import Allocator
@@ -120,6 +120,22 @@ async def test_a_node_that_is_down_reserves_only_what_it_knew() -> None:
         assert address(task) not in map(address, known)
         await world.remove(task)
     assert not world.get("n3").stale_addresses
+
+
+async def test_a_virtual_ip_is_reserved_like_the_address_of_a_task() -> None:
+    """The absent node's DNS still returns it, and its containers use that after the node has caught up."""
+    world = World()
+    await world.begin()
+    await world.set_state("n3", NodeState.DOWN)
+    for number in range(15):
+        old = world.store.view().all(Service)[0]
+        await world.store.update(Component.CONTROL_API, methodcaller("delete", old))
+        world.acknowledge("n1", "n2")
+        await fill(world.store, replace(service(), id=f"s{number}", endpoint=None))
+        await world.allocator.allocate()
+        endpoint = world.store.view().all(Service)[0].endpoint
+        assert endpoint is not None
+        assert not endpoint.virtual_ips[0].addr.startswith("10.1.0.2/")
 
 
 async def test_a_full_network_waits_for_an_acknowledgement() -> None:
