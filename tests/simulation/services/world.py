@@ -54,9 +54,9 @@ POWER_LOSS = "task: non-zero exit (255): the container ended while the daemon wa
 _ID_USERS = ("controlapi.mutations", "orchestrator.loop", "orchestrator.rebalancer", "allocator.loop", "volumes.loop")
 
 
-def _raise(message: str, *args: object) -> None:
-    """In place of the log, for an error that the orchestrator survives."""
-    raise AssertionError(message % args)
+def _raise(_: object, error: BaseException, *args: object, **kwargs: object) -> None:
+    """The loops skip an object after an unexpected error. Here that must fail the test."""
+    raise error
 
 
 class _Selector(selectors.SelectSelector):
@@ -152,7 +152,7 @@ class World:
         for module in _ID_USERS:
             self._patches.enter_context(mock.patch(f"manager.{module}.swarm_id", ids.__next__))
         self._patches.enter_context(mock.patch("manager.throttle.SHORT_S", math.inf))  # it measures real time
-        self._patches.enter_context(mock.patch("manager.orchestrator.loop.log.exception", _raise))
+        self._patches.enter_context(mock.patch("base.taskhealth.Health.failed", _raise))
         self.loop = VirtualLoop()
         self.clock = Clock(self.loop)
         self.store, proposer = Store(self.clock), MemoryProposer()
