@@ -226,7 +226,7 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     shoald(lab, "http", "set", "--http-port=8000", "--constraint=node.role==manager")
     wait_served(lab, "m1", "shop.test", port=8000)
     until(lambda: not (hosts.host_run(lab.name, "w1") / "shoal/http").exists(), timeout_s=30, what="no proxy on w1")
-    assert get(lab, "m1", "shop.test") is None
+    until(lambda: get(lab, "m1", "shop.test") is None, timeout_s=30, what="port 80 to close")
     shoald(lab, "http", "set", "--http-port=80", "--constraint=")
     wait_served(lab, "w1", "shop.test")
 

@@ -16,6 +16,7 @@ from lab.paths import NEWER, ROOT, newer
 from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.support.deploy import SHOALD
+from tests.support.swarm_cli import wait_running
 
 ON_THE_WORKER = """
 services:
@@ -76,6 +77,28 @@ def test_a_service_starts_where_its_data_is(tmp_path: Path) -> None:
         (project / "compose.yaml").write_text(text.replace("  db:", "  renamed:"))
         shoald("deploy", "--prune", "shop")
         assert shoald("run", "shop_renamed", "--", "ls", "/data") == "row\n"
+
+
+@pytest.mark.thorough
+def test_a_task_of_an_older_stack_stays_with_its_directory(tmp_path: Path) -> None:
+    (project := tmp_path / "shop").mkdir()
+    (project / "compose.yaml").write_text(DATABASE.replace("data:/data", "/var/lib/app:/data"))
+    with running(f"{RUN}-bind", managers=1, workers=1) as lab:
+        swarm.form(lab)
+        lab.run("w1", "sh", "-c", "mkdir /var/lib/app; touch /var/lib/app/row")
+        options = ("--name=shop_db", "--label=com.docker.stack.namespace=shop", "--constraint=node.role==worker")
+        mount = "--mount=type=bind,source=/var/lib/app,target=/data"
+        lab.docker("m1", "service", "create", *options, "--stop-grace-period=0s", mount, "busybox", "sleep", "1d")
+        wait_running(lab, "shop_db", 1)
+        on_the_manager(lab, project, "deploy", "shop")
+        assert on_the_manager(lab, project, "run", "shop_db", "--", "ls", "/data") == "row\n"
+        lab.docker("m1", "node", "update", "--availability=drain", "w1")
+        until(
+            lambda: "shoal.volumes" in lab.docker("m1", "service", "ps", "--no-trunc", "shop_db") or None,
+            timeout_s=60,
+            what="a task that waits",
+        )
+        assert lab.docker("m1", "ps", "-q") == ""
 
 
 @pytest.mark.thorough

@@ -163,6 +163,23 @@ def test_anonymous_volumes_survive_an_update(project: Project, earlier_command: 
 
 
 @pytest.mark.thorough
+def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
+    build = (
+        "{context: ., args: {A: '5 $$ ${B}'}, secrets: [token], tags: [also], platforms: [linux/amd64, linux/arm64]}"
+    )
+    override = f"services: {{app: {{profiles: [p], build: {build}}}}}\nsecrets: {{token: {{environment: TOKEN}}}}\n"
+    steps = 'ARG A\nRUN --mount=type=secret,id=token echo "$A" | cat - /run/secrets/token >/made\n'
+    files = {"compose.yaml": SLEEPER.replace("busybox", "made"), "compose.override.yaml": override}
+    project.write(files | {".env": "B=b\nTOKEN=t\n", "Dockerfile": f"FROM --platform=$BUILDPLATFORM busybox\n{steps}"})
+    project.deploy("--dry-run", "--profile=p", "all")
+    assert not {"made", "also"} & set(project.docker("images", "--format={{.Repository}}").split())
+    project.deploy("--profile=p", "all")
+    assert {"made", "also"} <= set(project.docker("images", "--format={{.Repository}}").split())
+    assert project.run("all_app", "--", "cat", "/made") == "5 $ b\nt"
+    assert "nothing would change" in project.deploy("--dry-run", "--profile=p", "all")
+
+
+@pytest.mark.thorough
 def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: Api, project: Project) -> None:
     project.write(SHOP)
     project.deploy("same")
