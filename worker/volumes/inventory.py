@@ -92,7 +92,9 @@ class InventoryReporter:
         if mount.type == "bind":
             return "" if is_system_path(mount.source) else "bind"
         record = self._local.store.find(mount.name) if mount.type == "volume" else None
-        return "" if record is None else "anonymous" if record.anonymous else "" if plain(record) else "external"
+        if record is None or record.claim is not None:
+            return ""
+        return "anonymous" if record.anonymous else "" if plain(record) else "external"
 
 
 def claim_for(record: VolumeRecord, order: ClaimOrder) -> Claim | None:

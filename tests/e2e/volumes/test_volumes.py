@@ -270,3 +270,42 @@ def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, t
     assert writes(second, "1") > rolled_back > moved
     assert (writer.path(second) / "marker").read_text() == "kept"
     docker(lab, "m1", "stack", "rm", "kept")
+
+
+def test_other_mounts_are_named_and_a_bind_mount_is_backed_up_and_checked(lab, tmp_path):
+    writer, cli = Writer(lab, "mixed"), Today(lab.socket("m1"))
+    cli.ok("build", "-q", "-t", "declares", "-", stdin="FROM busybox\nVOLUME /db/data\nSTOPSIGNAL KILL\n")
+    assert lab.run("w1", "sh", "-c", "mkdir /var/lib/uploads; echo saved >/var/lib/uploads/file").returncode == 0
+    labels = MOVE | backup_labels(lab, "mixed", tmp_path / "repository", binds="/uploads", check="@every 5s")
+    created = cli.run(
+        *("service", "create", "-d", "--name=mixed", "--constraint=node.hostname==w1", "--mount=src=mixed-a,dst=/db"),
+        *("--mount=type=bind,src=/var/lib/uploads,dst=/uploads", *(f"--label={k}={v}" for k, v in labels.items())),
+        *("declares", "sleep", "1d"),
+    )
+    assert "moves leave out the bind mount at /uploads" in created.err
+    writer.running("w1")
+    writer.until(lambda: "backups leave out the anonymous volume at /db/data" in writer.problems(), "the warning")
+
+    writer.ok("backup", "mixed")
+    checked = writer.until(lambda: writer.row()["Backup"]["Checked"] and writer.row()["Backup"], "a check")
+    assert checked["CheckError"] == ""
+    restored = writer.ok("restore", "mixed").partition(" as ")[2].split(", ")[0]
+    assert (writer.path("w1", restored) / "file").read_text() == "saved\n"
+
+    cli.ok("service", "update", "-d", "--constraint-rm=node.hostname==w1", "--label-rm=shoal.backup.check", "mixed")
+    assert "lacks /var/lib/uploads" in writer.refused("move", "mixed", "w2")
+    writer.running("w1")
+
+
+def test_an_exec_waits_for_the_end_of_a_freeze(lab):
+    writer = Writer(lab, "thawed")
+    node = writer.create(MOVE | {"shoal.volumes.standby": "5s"})
+    (container,) = writer.containers(node)
+    curl = ["curl", "-sN", "--max-time", "90", "--unix-socket", lab.socket(node), "http://x/v1.44/events"]
+    with subprocess.Popen(curl, stdout=subprocess.PIPE, text=True) as paused:
+        try:
+            assert any('"pause"' in line and container["Id"] in line for line in paused.stdout)
+            created = Today(lab.socket(node)).http("POST", f"/containers/{container['Id']}/exec", {"Cmd": ["true"]})
+        finally:
+            paused.kill()
+    assert created.status == 201, created.body

@@ -7,9 +7,10 @@ import socket
 import pytest
 
 from api.errors import Conflict, Forbidden
+from api.types.volumeidentity import Claim, Member
 from api.types.volumepeers import Mode
 from base.clock import NS
-from tests.integration.volumes.copies import described, fill, replica_of, volume
+from tests.integration.volumes.copies import described, fill, node_in, replica_of, volume
 from worker.volumes.copies import Complete
 
 pytestmark = pytest.mark.root
@@ -84,3 +85,21 @@ async def test_another_volume_with_the_name_is_not_overwritten_and_an_unwanted_s
         "data.standby-19700102T000000Z": "copied",
     }
     assert node.copies.ids() == []
+
+
+async def test_only_a_removal_by_name_takes_a_claimed_volume_and_it_is_remembered(tmp_path):
+    """Also an anonymous volume, which `shoald deploy` can make the data of a service."""
+    async with node_in(tmp_path) as node:
+        store = node.local.store
+        record = store.find((await store.ensure("", "", {}, {})).name)
+        await store.set_claim(record, Claim(set_id="set", members=[Member(service="db", slot=1)]))
+        with pytest.raises(Conflict, match="has the data of a service"):
+            await store.remove(record.name, keep_claimed=True)
+    async with node_in(tmp_path) as node:
+        assert (await node.local.store.prune({"all": ["1"]})).volumes_deleted == []
+        node.local.store.data(record.name).rmdir()
+        with pytest.raises(Conflict, match="is missing"):
+            node.local.store.require_identities({record.name: record.identity})
+        await node.local.store.remove(record.name)
+    async with node_in(tmp_path) as node:
+        node.local.store.require_identities({record.name: record.identity})

@@ -314,7 +314,7 @@ class VolumeStore:
             for holder in stale:
                 log.info("released an unused volume reference volume=%s holder=%s", record.name, holder[:12])
                 await self.release(record.name, holder)
-            if stale and record.anonymous and not self._volumes[record.name].holders:
+            if stale and record.anonymous and record.claim is None and not self._volumes[record.name].holders:
                 await self.remove(record.name)
 
     # --- for copies (`worker.volumes`) --------------------------------------------------------------------------
@@ -455,8 +455,9 @@ class VolumeStore:
                     found[each.name] = foreign(driver, each)
         return VolumeList(volumes=[found[name] for name in sorted(found)], warnings=warnings)
 
-    async def remove(self, name: str, *, force: bool = False) -> None:
-        """Directory and record go. Raises NotFound (but with `force`), Conflict (in use: the ids)."""
+    async def remove(self, name: str, *, force: bool = False, keep_claimed: bool = False) -> None:
+        """Directory and record go. Raises NotFound (but with `force`), Conflict (in use: the ids). `keep_claimed`: for
+        removals that no user has asked for by the volume's name."""
         async with self._locks.of(name):
             if force and name not in self._volumes:
                 return
@@ -464,6 +465,8 @@ class VolumeStore:
             users = sorted(set(map(_container, (*record.holders, *self._mounted.get(name, ())))))
             if users:
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
+            if keep_claimed and record.claim is not None and record.claim.in_use:
+                raise Conflict(f"remove {name}: volume has the data of a service")
             if record.local:
                 await self._remove_local(name)
             else:
@@ -529,10 +532,8 @@ class VolumeStore:
             if record.holders or not wanted.takes(record):
                 continue
             size = await self._size(record)
-            if not wanted.takes(self._volumes.get(record.name, record)):
-                continue  # claimed meanwhile
             try:
-                await self.remove(record.name)
+                await self.remove(record.name, keep_claimed=True)
             except (Conflict, NotFound):
                 continue  # used or removed meanwhile
             gone.append(record.name)

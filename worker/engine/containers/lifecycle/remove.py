@@ -182,6 +182,6 @@ class Remover:
         for mount in container.record.mounts:
             if mount.type == "volume" and mount.anonymous:
                 try:
-                    await self._deps.volumes.remove(mount.name)
+                    await self._deps.volumes.remove(mount.name, keep_claimed=True)
                 except (Conflict, NotFound) as error:
                     log.info("volume stays volume=%s reason=%s", mount.name, error.message)
