@@ -11,6 +11,7 @@ import grpc
 from api.errors import Unavailable
 from api.rpc.errors import NoResponse, from_rpc
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method
+from base.supervise import alongside
 
 Req = TypeVar("Req")
 Resp = TypeVar("Resp")
@@ -47,11 +48,22 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
 
     Cancellation: the server may or may not have acted.
     """
-    invoke = channel.unary_unary(method.path)
+    invocation = channel.unary_unary(method.path)(method.encode(request), timeout=timeout)
+
+    async def response() -> Resp:
+        return method.decode_response(await invocation)
+
+    # gRPC raises CancelledError when another task closes the channel. That must not end the caller.
     try:
-        return method.decode_response(await invoke(method.encode(request), timeout=timeout))
+        async with alongside(response()) as attempt:
+            await asyncio.wait([attempt])
+            if attempt.cancelled():
+                raise Unavailable("the connection was closed")
+            return attempt.result()
     except grpc.aio.AioRpcError as error:
         raise from_rpc(error) from None
+    finally:
+        invocation.cancel()
 
 
 async def call_stream(

@@ -10,9 +10,10 @@ import pytest
 
 from api.errors import Unavailable
 from api.rpc import server as rpc
-from api.rpc.client import CHANNEL_OPTIONS, Exchanges
+from api.rpc.client import CHANNEL_OPTIONS, Exchanges, call
 from api.rpc.methods import Method, Shape
 from api.rpc.server import new_server
+from base.supervise import alongside
 
 ADD = Method("/test/Add", int, int, Shape.EXCHANGE)
 
@@ -108,3 +109,27 @@ async def test_one_caller_has_so_many_streams_and_no_more(monkeypatch: pytest.Mo
         answers = await asyncio.gather(*calls, return_exceptions=True)
         assert answers.count(b"x") >= 20
     await server.stop(0)
+
+
+@pytest.mark.parametrize("end", ["channel closed", "caller cancelled"])
+async def test_only_the_cancellation_of_its_caller_cancels_a_call(end: str) -> None:
+    arrived = asyncio.Event()
+
+    async def hang(request: bytes, context: grpc.aio.ServicerContext) -> None:
+        arrived.set()
+        await asyncio.Event().wait()
+
+    server = new_server()
+    handlers = {"Hang": grpc.unary_unary_rpc_method_handler(hang)}
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test", handlers),))
+    channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+    await server.start()
+    async with alongside(call(channel, Method("/test/Hang", int, int), 1, timeout=60)) as caller:
+        await arrived.wait()
+        if end == "caller cancelled":
+            caller.cancel()
+        await channel.close(None)
+        await asyncio.wait([caller])
+    await server.stop(0)
+    assert caller.cancelled() == (end == "caller cancelled")
+    assert caller.cancelled() or isinstance(caller.exception(), Unavailable)
