@@ -16,6 +16,7 @@ from api.types.imagetransfer import (
     LayerBlob,
     WantedImage,
 )
+from base.supervise import to_its_end
 from worker.distribution import local
 from worker.distribution.downloads import Download, Downloads
 from worker.distribution.link import Leader
@@ -124,8 +125,9 @@ class ImageServer:
         """A blob that is still arriving is passed on unverified: the other node verifies it as this one does."""
         disk, loop = self._store.disk, asyncio.get_running_loop()
         try:
-            partial = await disk.run(writer.open_partial) if writer is not None else None
-            with partial or await disk.run(FileIO, self._store.blobs.path(blob)) as file:
+            # A cancellation must not lose a file that the thread has opened.
+            partial = await to_its_end(disk.run(writer.open_partial)) if writer is not None else None
+            with partial or await to_its_end(disk.run(FileIO, self._store.blobs.path(blob))) as file:
                 await stream.send(BlobStatus())
                 last_data = loop.time()
                 while True:
