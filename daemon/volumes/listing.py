@@ -37,6 +37,9 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
             rows.get((node_id, name), unknown) if node_id in inventories else rows.setdefault((node_id, name), unknown)
         )
 
+    for volume_set in view.all(VolumeSet):
+        for name in volume_set.missing if volume_set.members else ():
+            rows[volume_set.node_id, name] = row(volume_set.node_id, name)
     for service in view.all(Service):
         for node_id, number, label in _places(view, service):
             slot = service.slots.get(number)
@@ -51,10 +54,9 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
             each.standby = _standby(view, volume_set.standby) if volume_set.standby is not None else None
             each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
-            each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else ""
+            each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
             if wrong := volume_set.missing.get(each.name):
                 each.status = f"the volume {wrong}"
-                rows[volume_set.node_id, each.name] = each
         for other in volume_set.other_copies:
             row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
         for old in volume_set.old_copies:
@@ -72,6 +74,11 @@ def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
     places |= {(t.node_id, t.slot) for t in view.tasks_of_service(service.id) if may_run(t) and t.slot not in homed}
     for node_id, number in sorted(places):
         yield node_id, number, f"{service.spec.name}.{number}" if number else service.spec.name
+
+
+def _failure(volume_set: VolumeSet) -> str:
+    failed = [each for each in volume_set.outcomes[-1:] if each.error and volume_set.transfer is None]
+    return f"the last {failed[0].kind.value} did not finish: {failed[0].error}" if failed else ""
 
 
 def _names(volume_set: VolumeSet) -> list[str]:

@@ -25,6 +25,7 @@ from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
+UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
 CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
@@ -57,7 +58,7 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
     for number, slot in service.slots.items():
         if policy is None:
             slots[number] = replace(slot, backup=None)
-        elif slot.home and not slot.removed_at:
+        elif slot.home and (not slot.removed_at or (slot.backup is not None and slot.backup.run_id)):
             status = _located(slot.backup or BackupStatus(since=now, started_at=now), policy.repository)
             due = policy.schedule.next(status.started_at)
             if status.error:
@@ -157,7 +158,13 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
-        if policy.command and task is None and not status.checking and now < status.started_at + TASK_WAIT_NS:
+        if (
+            policy.command
+            and task is None
+            and not status.checking
+            and not service.slots[number].removed_at
+            and now < status.started_at + TASK_WAIT_NS
+        ):
             continue
         template = task.spec if task is not None else None
         volumes, known = labels.volume_names(service, number, template), status.repository == repository.location
@@ -167,7 +174,7 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             volumes=volumes,
             repository=repository,
             owner=cluster.id if cluster is not None else "",
-            keep=policy.keep,
+            keep={} if status.check_error else policy.keep,  # the older snapshots may be the only good ones
             command=policy.command,
             container_id=task.status.container_id if task is not None else "",
             max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
@@ -194,6 +201,7 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             status = _ended(status, report.error, now)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
-            status = replace(status, repository_id=report.repository_id, notice=report.notice)
+            notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
+            status = replace(status, repository_id=report.repository_id, notice=notice)
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service

@@ -81,6 +81,8 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     mounts = (
         volume_set.other_mounts if mounts is None else {path[:300]: mounts[path][:20] for path in sorted(mounts)[:20]}
     )
+    if any(identities.get(name) != each for name, each in volume_set.identities.items()):
+        volume_set = replace(volume_set, old_copies=transfers.kept_for_good(volume_set))
     return replace(volume_set, identities=identities, missing=missing, other_mounts=mounts)
 
 

@@ -155,7 +155,7 @@ def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, s
         if old.kind is OldCopyKind.REPLACED and old.set_aside and old.volumes and not old.error:
             node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
             yield (
-                f"Node {node} keeps the data that a failover or restore replaced",
+                f"Node {node} keeps the data that a failover, a restore or a new volume replaced",
                 "it may have writes that the current copy lacks",
                 f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"
                 if is_intact(view, volume_set)

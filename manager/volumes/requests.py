@@ -13,9 +13,10 @@ from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.definitions import MOVE, VOLUMES, volume_policy
 from manager.labels.volumelabels import STANDBY, moves, volume_names
+from manager.orchestrator.slots import meets
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
-from manager.volumes.membership import knows_identities, node_name
+from manager.volumes.membership import knows_identities, may_run, node_name
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -123,7 +124,13 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
     found = next((each for each in view.all(VolumeSet) if member in each.members), None)
     volume_set = found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target)
     _require_idle(volume_set)
-    missing = sorted(set(volume_set.volumes) - {*request.restored, *volume_set.missing}) * (not request.adopts)
+    for each in view.all(VolumeSet):
+        taken = set(each.volumes) & set(request.restored.values()) if each.node_id == target else ()
+        if each.members and taken:
+            raise Conflict(f"volume {min(taken)} has the data of service {each.members[0].service}")
+    missing = sorted(set(volume_set.identities or volume_set.volumes) - {*request.restored, *volume_set.missing}) * (
+        not request.adopts
+    )
     if missing and target != volume_set.node_id and targets.is_ready(view.get(Node, volume_set.node_id)):
         raise Conflict(
             f"the backup lacks volume {missing[0]}, which would stay behind. Restore onto node "
@@ -133,7 +140,23 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
         volume_set, volumes=sorted({*volume_set.volumes, *request.restored, *(mounted if request.adopts else ())})
     )
     _require_usable(view, volume_set, target)
+    node, name = view.get(Node, target), node_name(view, target)
+    if service is not None and not moves(service.spec.labels) and node and not meets(node, service.spec.task_template):
+        raise Conflict(
+            f"node {name} does not meet the constraints of service {request.service}, so its task could not start "
+            "there. Change them first with docker service update --constraint-rm"
+        )
+    if target == volume_set.node_id:
+        members = {each.service for each in volume_set.members}
+        for other, volume in targets.other_users(view, volume_set, members):
+            if volume in request.restored and _has_tasks(view, other):
+                raise Conflict(f"service {other} also uses volume {volume} on node {name}. Scale it to 0 first")
     return volume_set, target
+
+
+def _has_tasks(view: View, name: str) -> bool:
+    service = view.service_named(name)
+    return service is not None and any(map(may_run, view.tasks_of_service(service.id)))
 
 
 def with_backup(
@@ -142,7 +165,8 @@ def with_backup(
     """The service with a backup of one slot, or of all, under way. A backup that runs already is not repeated."""
     service = find_service(view, service_ref)
     backups.repository_of(view, service)
-    slots = {n: each for n, each in service.slots.items() if each.home and (n == slot or not (slot or each.removed_at))}
+    slots = {n: each for n, each in service.slots.items() if each.home and slot in (0, n)}
+    slots = {n: each for n, each in slots.items() if not each.removed_at} or slots  # at scale 0, those that it had
     if not slots:
         raise NotFound(f"service {service.spec.name} has no volumes" + (f" in slot {slot}" if slot else " yet"))
     for number, each in slots.items():

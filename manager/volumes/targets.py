@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
@@ -66,7 +66,8 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
         return f"node {name} runs a release that cannot copy volumes. Upgrade it"
     if reason := loss(view, volume_set, volume_set.volumes):
         return reason
-    for service, volume in _other_users(view, volume_set):
+    moving = {service.spec.name for service, _ in services_of(view, volume_set) if moves(service.spec.labels)}
+    for service, volume in other_users(view, volume_set, moving):
         return (
             f"service {service} also uses volume {volume} on node {name}. Give it the label {VOLUMES}={MOVE}, so "
             "that both move together"
@@ -74,9 +75,8 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
     return ""
 
 
-def _other_users(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str]]:
-    """Services that do not move, but use one of the set's volumes on its node, or are bound to return there."""
-    members = {service.spec.name for service, _ in services_of(view, volume_set) if moves(service.spec.labels)}
+def other_users(view: View, volume_set: VolumeSet, members: Collection[str]) -> Iterator[tuple[str, str]]:
+    """The services besides these that use one of the set's volumes on its node, or are bound to return there."""
     for service in view.all(Service):
         if service.spec.name in members or not service.spec.task_template.container_spec.mounts:
             continue

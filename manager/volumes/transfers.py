@@ -204,9 +204,17 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
         node_id=transfer.target,
         generation=transfer.generation,
         standby=standby,
-        old_copies=[*volume_set.old_copies, old],
+        old_copies=[*(volume_set.old_copies if transfer.kind is TransferKind.MOVE else kept_for_good(volume_set)), old],
     )
     return _ended(after, "", now)
+
+
+def kept_for_good(volume_set: VolumeSet) -> list[OldCopy]:
+    """The old copies without an expiry. Once the current copy has other data, that of a move may be the last one."""
+    return [
+        replace(old, kind=OldCopyKind.REPLACED, expires_at=0) if old.kind is OldCopyKind.MOVED else old
+        for old in volume_set.old_copies
+    ]
 
 
 def _old_copy(volume_set: VolumeSet, kind: OldCopyKind, node_id: str) -> OldCopy:

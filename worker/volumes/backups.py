@@ -92,10 +92,12 @@ class Backups:
                 repository_id = repository_id or await restic.find() or await restic.create()
                 snapshot = await restic.back_up(directory, contents)
         await self._known.remember(order.repository.location, repository_id)
-        notices, error = _notices(replica), ""
+        notices, error, keep = _notices(replica), "", order.keep
+        if keep and not contents.files:
+            notices, keep = [*notices, "the snapshot has no files, so no older one was removed"], {}
         try:
             async with self._repositories.of(order.repository.location):
-                await restic.forget(order.name, order.owner, contents.data, order.keep)
+                await restic.forget(order.name, order.owner, contents.data, keep)
         except Locked as lock:
             notices.append(f"old snapshots are removed with a later backup: {lock.message}")
         except ShoalError as failure:

@@ -48,6 +48,8 @@ class Complete(Record, frozen=True, kw_only=True):
     """Of the set when the copy was made."""
     checked: bool = False
     """The checksums of both sides agreed."""
+    digests: dict[str, str] = {}
+    """By volume, as `Summary.digest`."""
     repaired: str = ""
     """A difference that a check found while the copy was made."""
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from api.errors import NotFound, ShoalError
+from api.errors import Conflict, NotFound, ShoalError
 from api.types.objects import Task
 from api.types.peers import PeerAddress
 from api.types.volumeidentity import OLD_COPY_LABEL
@@ -74,6 +74,8 @@ class Jobs:
         self._peers = peers
         self._report = report
         self._pull = pull
+        self._standbys: dict[str, dict[str, Replica]] = {}
+        """By copy ID and side. A failover uses their checksums after the standby's job has ended."""
 
     def _replica(self, copy_id: str, side: str, order_id: str, source: PeerAddress) -> Replica:
         directory, owner = self._copies.side(copy_id, side), self._local.store.owner
@@ -179,7 +181,19 @@ class Jobs:
             side = self._copies.side(copy_id, complete.side if complete is not None else "a")
             if complete is None or not all((side / volume.name).is_dir() for volume in complete.volumes):
                 raise NotFound(f"node {socket.gethostname()} has no complete copy of the volumes")
+            if complete.digests:
+                await self._require_unchanged(order, copy_id, complete)
         self._copies.require_free_names(order.volumes, order.generation)
+
+    async def _require_unchanged(self, order: TransferOrder, copy_id: str, complete: Complete) -> None:
+        replica = self._standbys.get(copy_id, {}).get(complete.side)
+        replica = replica or self._replica(copy_id, complete.side, order.id, order.source)
+        if await replica.digests() != complete.digests:
+            await self._copies.install(copy_id, complete, complete.taken_at, as_old=True)
+            raise Conflict(
+                f"the standby copy on node {socket.gethostname()} has changed since it was made. It is kept under "
+                "other names, which shoald volume ls lists. Restore a backup, or examine the copy and adopt it"
+            )
 
     async def _install(self, order: TransferOrder, copy_id: str) -> None:
         if order.kind is TransferKind.RESTORE:
@@ -194,6 +208,8 @@ class Jobs:
         copy_id = f"{STANDBY}{order.set_id}"
         async with self._copies.locks.of(copy_id):
             replicas = {side: self._replica(copy_id, side, order.set_id, order.source) for side in "ab"}
+            known = set(self._copies.ids())
+            self._standbys = {key: each for key, each in self._standbys.items() if key in known} | {copy_id: replicas}
             failures, refreshed = 0, False
             while True:
                 try:
@@ -231,7 +247,7 @@ class Jobs:
             taken_at = time.time_ns()
             result = await replica.run_pass(Mode.FROZEN)
             await replica.flush()
-        if last is not None and _lost_a_volume(last, replica):
+        if last is not None and (_lost_a_volume(last, replica) or self._was_emptied(last, replica)):
             await self._copies.install(copy_id, last, last.taken_at, as_old=True)
         complete = Complete(
             side=side,
@@ -240,10 +256,20 @@ class Jobs:
             freeze_ns=result.freeze_ns,
             generation=order.generation,
             checked=replica.checked,
+            digests={name: each.digest for name, each in replica.summaries.items()},
             repaired=replica.repaired,
         )
         replica.repaired = ""
         await self._copies.mark_complete(copy_id, complete)
+
+    def _was_emptied(self, last: Complete, replica: Replica) -> bool:
+        """Only one such copy is kept at a time: a queue's directory may be empty every now and then."""
+        kept = {each.labels.get(OLD_COPY_LABEL) for each in self._local.store.all() if ".standby-" in each.name}
+        now = replica.summaries
+        return any(
+            name in now and not now[name].files and now[name].digest != digest and name not in kept
+            for name, digest in last.digests.items()
+        )
 
     # --- old copies -----------------------------------------------------------------------------------------------
 

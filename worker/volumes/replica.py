@@ -115,6 +115,12 @@ class Replica:
             self.repaired = f"the copy of {different} on node {socket.gethostname()} differed from its source"
         return result
 
+    async def digests(self) -> dict[str, str]:
+        """Of the files as they are now. Reads those that have changed since the last pass."""
+        watch = watchdog.Watchdog(self.directory)
+        await watch.run(self._check(watch))
+        return {name: each.digest for name, each in self.summaries.items()}
+
     def _first(self, paths: Callable[[Summary], list[str]]) -> str:
         return next((repr(f"{name}/{path}") for name, each in self.summaries.items() for path in paths(each)), "")
 

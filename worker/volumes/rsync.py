@@ -34,7 +34,8 @@ numeric ids = yes
 munge symlinks = no
 """
 _OPTIONS = (
-    *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--sparse"),
+    *("--archive", "--hard-links", "--acls", "--numeric-ids", "--sparse"),
+    *("--xattrs", "--xattrs"),  # twice for those named user.rsync.%*
     *("--delete", "--force", "--modify-window=-1"),
 )
 PREPARED = ("--size-only", "--whole-file")

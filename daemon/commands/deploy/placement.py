@@ -23,6 +23,7 @@ from daemon.commands.deploy.model import VOLUMES, Stack, StackService
 from daemon.commands.deploy.swarm import Deployed, replicas_of
 from manager.spec import constraints
 
+_NOT_CURRENT: Final = ("old copy", "other data of")
 NODE_IS: Final = "node.id=="
 SLOTS_MAX: Final = 1000
 
@@ -75,7 +76,7 @@ class Placer:
     def _place(self, group: list[StackService]) -> None:
         copies = {name: self._copies(name, group) for name in sorted(self._volumes(group))}
         pinned = {node for each in group for node in self._pinned(each)}
-        together = len(group) > 1 or group[0].needs_project
+        together = (len(group) > 1 and not all(map(_moves, group))) or any(each.needs_project for each in group)
         if all(self._is_settled(each, copies) and (not together or _constraints(each.spec)) for each in group):
             for each in group:
                 if together and not self._pinned(each):
@@ -93,6 +94,8 @@ class Placer:
                 group,
                 f"volume {missing[0]} may be on a node that did not respond ({'; '.join(self._cluster.unanswered)})",
             )
+        if not reasons and not together and len(group) > 1:
+            return  # the managers keep services together that move a shared volume
         node = self._choose(group, reasons) if reasons else self._first_node(group, pinned)
         if not node:
             return
@@ -137,7 +140,7 @@ class Placer:
 
     def _copies(self, name: str, group: list[StackService]) -> list[SwarmVolume]:
         """Of a volume. A copy that is in use counts before the others."""
-        rows = [row for row in self._cluster.volumes if row.name == name and not row.status.startswith("old copy")]
+        rows = [row for row in self._cluster.volumes if row.name == name and not row.status.startswith(_NOT_CURRENT)]
         rows = [row for row in rows if row.node_id in self._cluster.nodes]
         own = [row for row in rows if any(_uses(each, row) for each in group)]
         chosen = own or [row for row in rows if row.slots] or rows
@@ -197,6 +200,10 @@ def _need(service: StackService) -> str:
 
 def _uses(service: StackService, row: SwarmVolume) -> bool:
     return any(slot.partition(".")[0] == service.spec.name for slot in row.slots)
+
+
+def _moves(service: StackService) -> bool:
+    return service.spec.labels.get(VOLUMES) == "move"
 
 
 def _stays(spec: ServiceSpec) -> bool:

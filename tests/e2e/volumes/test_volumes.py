@@ -11,7 +11,7 @@ import pytest
 from lab import swarm
 from tests.e2e.client import Docker, Today
 from tests.e2e.services import spec
-from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker
+from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker, volumes_root
 
 MOVE = {"shoal.volumes": "move"}
 
@@ -297,6 +297,17 @@ def test_other_mounts_are_named_and_a_bind_mount_is_backed_up_and_checked(lab, t
     writer.running("w1")
 
 
+def test_a_failover_refuses_a_damaged_standby_copy_and_keeps_it(lab):
+    writer = Writer(lab, "damaged")
+    source = writer.create(MOVE | {"shoal.volumes.standby": "1h"})
+    writer.until(lambda: writer.row()["Standby"]["Time"], "the standby copy")
+    (log,) = volumes_root(lab, other(source)).glob(".copies/*/a/damaged-a/log")
+    log.unlink()
+    assert "has changed since it was made" in writer.refused("failover", "--force", "damaged")
+    writer.running(source)
+    assert [".standby-" in name for name in writer.names(other(source))] == [True, True]
+
+
 def test_an_exec_waits_for_the_end_of_a_freeze(lab):
     writer = Writer(lab, "thawed")
     node = writer.create(MOVE | {"shoal.volumes.standby": "5s"})
@@ -309,3 +320,15 @@ def test_an_exec_waits_for_the_end_of_a_freeze(lab):
         finally:
             paused.kill()
     assert created.status == 201, created.body
+
+
+def test_the_standby_copy_of_a_volume_that_was_emptied_is_kept(lab):
+    writer = Writer(lab, "emptied")
+    source = writer.create(MOVE | {"shoal.volumes.standby": "5s"})
+    writer.until(lambda: writer.row()["Standby"]["Time"], "the standby copy")
+    docker(lab, "m1", "service", "scale", "-d", "emptied=0")
+    writer.until(lambda: not writer.containers(source), "the task to stop")
+    (writer.path(source) / "log").unlink()
+    kept, _ = writer.until(lambda: len(names := writer.names(other(source))) == 2 and names, "the kept copy")
+    assert writer.lines(other(source), kept) > 0
+    writer.until(lambda: kept in writer.problems(), "the warning")

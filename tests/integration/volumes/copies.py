@@ -58,6 +58,7 @@ def fill(root):
     os.chown(root / "program", 70000, 999)
     (root / "program").chmod(0o4750)
     os.setxattr(root / "program", "security.capability", CAP_NET_BIND_SERVICE)
+    os.setxattr(root / "acl", "user.rsync.%stat", b"100644 0,0 5:5")
     os.setxattr(root / "program", "user.note", b"\0\xff")
     (root / os.fsdecode(b"new\nline \xff --delete")).write_text("odd name")
     (root / "outside").symlink_to("/etc/passwd")

@@ -107,10 +107,12 @@ async def test_retention_spares_the_snapshots_of_earlier_volumes_and_of_release_
     ((await volume(node)) / "file").write_text("data")
     await node.backups.run(order(location, owner="manual", keep={"last": 1}))
     await node.local.store.remove("data")
-    await volume(node)
+    (other := (await volume(node)) / "other").touch()
     await node.backups.run(order(location, owner="manual", keep={"last": 1}))
+    other.unlink()
+    assert "no files" in (await node.backups.run(order(location, owner="manual", keep={"last": 1}))).notice
     found = await snapshots(node, location)
-    assert sorted(each.files for each in found) == [-1, 0, 1]
+    assert sorted(each.files for each in found) == [-1, 0, 1, 1]
     await restore(node, location, next(each.id for each in found if each.files < 0))
     assert (node.local.store.data("data") / "file").read_text() == "of 0.2.0"
 

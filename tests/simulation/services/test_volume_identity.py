@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
+from api.errors import Conflict, InvalidArgument
 from api.types.secret import DependencySpec
 from api.types.swarm import Mount
 from api.types.volumeidentity import Claim, Member
+from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, with_label, with_replicas
@@ -156,6 +157,41 @@ def test_no_copy_expires_or_is_refreshed_while_the_current_one_is_missing(swarm)
     assert swarm.disks[swarm.nodes()[0]].volumes["data"].created_ns >= 0
 
 
+def test_an_old_copy_no_longer_expires_once_the_current_volume_is_removed(swarm):
+    swarm.create(spec_of(MOVE | {"shoal.volumes.keep-old": "2m"}, mount=LOCAL))
+    (old,) = swarm.nodes()
+    swarm.request("move")
+    swarm.wait(15)
+    (new,) = swarm.nodes()
+    swarm.update(with_replicas, 0)
+    swarm.disks[new].remove("data")
+    swarm.update(with_replicas, 1, wait_s=300)
+    assert len(swarm.disks[old].volumes) == 1
+    assert "keeps the data" in problems(swarm)
+
+
+def test_a_restore_is_refused_before_it_stops_a_task_that_could_not_start_again(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL, constraint="node.id==n1"))
+    swarm.create(spec_of(name="reader", mount=LOCAL, constraint="node.id==n1"))
+    for node, reason in (("n2", "does not meet the constraints"), ("n1", "service reader also uses volume data")):
+        with pytest.raises(Conflict, match=reason):
+            swarm.request("restore", slot=1, node=node, restored={"data": "data.restored"})
+
+
+def test_the_current_volume_of_another_service_cannot_be_adopted(swarm):
+    swarm.create(spec_of(STAY, mount=LOCAL, constraint="node.id==n1"))
+    swarm.create(spec_of(STAY, name="db", mount=replace(LOCAL, source="other"), constraint="node.id==n1"))
+    with pytest.raises(Conflict, match="has the data of service db"):
+        swarm.request("restore", slot=1, node="n1", restored={"data": "other"}, adopts=True)
+
+
+def test_a_service_at_scale_0_can_be_backed_up(swarm):
+    stopped(swarm, BACKUP)
+    swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
+    swarm.wait(5)
+    assert swarm.service("web").slots[1].backup.snapshot
+
+
 def test_a_repository_is_held_only_by_a_run_whose_copy_is_ready(swarm):
     for name, node in (("web", "n1"), ("db", "n2")):
         swarm.create(spec_of(BACKUP, name=name, mount=LOCAL, constraint=f"node.id=={node}"))
@@ -171,6 +207,9 @@ def test_checks_follow_their_schedule_and_a_failure_is_a_problem(swarm):
     swarm.disks[home].full = True
     swarm.wait(16 * 60)
     assert "The check of the backups of web.1 failed: full" in problems(swarm)
+    swarm.hosts[home].connected = False
+    swarm.update(with_label, "shoal.backup.keep", "last=1", wait_s=40 * 60)
+    assert [order.keep for order in swarm.volumes.orders(home).backups] == [{}]
 
 
 def test_the_secret_of_a_backup_is_in_use(swarm):

@@ -106,6 +106,15 @@ def test_services_that_share_a_volume_go_together() -> None:
     assert placed({"a": mounting("x"), "b": mounting("x", on="node.hostname==w2")}) == {"s_a": "w2"}
 
 
+def test_services_that_move_a_shared_volume_keep_no_constraint() -> None:
+    moving = mounting("x")
+    moving["deploy"]["labels"] = {"shoal.volumes": "move"}
+    services, homes = {"a": moving, "b": moving}, {"s_a": {"w2"}, "s_b": {"w2"}}
+    assert placed(services) == {}
+    assert placed(services, copy("x", "w2")) == {"s_a": "w2", "s_b": "w2"}
+    assert placed(services, copy("x", "w2", "s_a.1", "s_b.1"), before=services, homes=homes) == {}
+
+
 def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
     services = {"app": mounting("/srv/app"), "proxy": mounting("/var/run/docker.sock", "/etc/localtime")}
     assert [each.spec.labels.get("shoal.volumes") for each in stack_of(services).services] == ["stay", None]
