@@ -123,3 +123,15 @@ def test_a_full_disk_does_not_stop_the_writer() -> None:
     log = JsonFileLog("/dev/full")
     log.write(1, b"lost\n")
     log.close()
+
+
+def test_rotation_takes_no_longer_with_a_huge_number_of_files(tmp_path: Path) -> None:
+    log = JsonFileLog(str(tmp_path / "log"), 1, 10**15)
+    for line in (b"1\n", b"2\n", b"3\n"):
+        log.write(1, line)
+    log.close()
+    assert [text for path in sorted(tmp_path.iterdir(), reverse=True) for _, text in entries(path)] == [
+        "1\n",
+        "2\n",
+        "3\n",
+    ]

@@ -109,7 +109,10 @@ class JsonFileLog:
     def _rotate(self) -> None:
         """`path` becomes `path.1`, and so on; the oldest goes. Each file has a new inode, so readers notice."""
         try:
-            for number in range(self._max_files - 1, 0, -1):
+            last = 1  # the first free number: `max-file` may be far too large to count down from
+            while last < self._max_files - 1 and os.path.exists(f"{self._path}.{last}"):
+                last += 1
+            for number in range(min(last, self._max_files - 1), 0, -1):
                 older = f"{self._path}.{number}"
                 newer = f"{self._path}.{number - 1}" if number > 1 else self._path
                 if os.path.exists(newer):

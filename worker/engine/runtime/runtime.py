@@ -37,6 +37,7 @@ from worker.engine.runtime.zygote_link import ZygoteLink
 
 log = logging.getLogger(__name__)
 
+SILENT_MONITOR_S = 20.0
 MAX_SOCKET_PATH = 107
 SHORT = 12
 LEAVE_SECONDS = 30.0
@@ -218,7 +219,8 @@ class MonitorRuntime:
             process = await connect(directory, exit_file, self._lost(container_id))
         except OSError:
             return await self._adopt_ended(container_id, directory, exit_file)
-        words = await process.ready()
+        async with alongside(_report_silence(container_id)):
+            words = await process.ready()
         if words and not process.ended:
             # The monitor went meanwhile, and has left its exit file; or the monitor was killed.
             return await self._adopt_ended(container_id, directory, exit_file)
@@ -515,3 +517,12 @@ def _read_pid(directory: Path) -> int:
 
 def _trace(directory: Path) -> str:
     return _read(directory / "monitor.err") or "none (it was killed)"
+
+
+async def _report_silence(container_id: str) -> None:
+    """The daemon's start waits for every monitor."""
+    while True:
+        await asyncio.sleep(SILENT_MONITOR_S)
+        log.error(
+            "the start waits for a monitor that does not respond; kill it to go on container=%s", container_id[:12]
+        )
