@@ -59,6 +59,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         config = daemon_config.load(words)
         if daemon_config.only_validate(words) and config.userns_remap != "default":  # its user may have to be made
             remapped(config)
+        if daemon_config.only_validate(words):
+            from daemon import validation  # late: a start makes these checks as it goes
+
+            validation.check(config)
     except ShoalError as error:
         for line in error.message.splitlines():
             print(f"shoald: {line}", file=sys.stderr)

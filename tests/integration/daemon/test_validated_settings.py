@@ -13,6 +13,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from daemon.config import settings
+from daemon.main import main
 from lab.paths import TOOLS
 from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
@@ -69,6 +70,27 @@ def test_settings_that_cannot_start_are_refused_by_validation(
 ) -> None:
     with pytest.raises(InvalidArgument, match=key):
         settings.load(flags(tmp_path, content))
+
+
+@pytest.mark.parametrize(
+    ("content", "key"),
+    [
+        ({"group": "no-such-group"}, "group"),
+        ({"pidfile": "/tmp"}, "pidfile"),
+        ({"bridge": "lo"}, "bridge"),
+        ({"runtimes": {"own": {"path": "/absent"}}, "default-runtime": "own"}, "default-runtime"),
+        ({"log-opts": {"max-size": "ten"}}, "log-opts"),
+        ({"log-opts": {"max-fiel": "3"}}, "log-opts"),
+        ({"tls": True, "tlscert": "/dev/null", "tlskey": "/dev/null"}, "/dev/null"),
+        ({"ui": "127.0.0.1:9000", "metrics-addr": "127.0.0.1:9000"}, "ui"),
+        ({"metrics-addr": "192.0.2.1:9000"}, "metrics-addr"),
+    ],
+)
+def test_validation_refuses_what_cannot_start_on_this_host(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], content: dict[str, Any], key: str
+) -> None:
+    assert main(["--validate", *flags(tmp_path, content)]) == 2
+    assert key in capsys.readouterr().err
 
 
 def test_doctor_names_a_setting_that_waits_for_a_restart(tmp_path: Path) -> None:
