@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.errors import InvalidArgument
-from api.types.objects import Service
+from api.types.objects import Node, Service
 from api.types.swarm import ServiceSpec
+from base.hostport import split
+from manager.store.view import View
+
+DATA_PATH_PORT = 4789
 
 
 def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) -> None:
@@ -24,3 +28,19 @@ def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) 
                     f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
                     f"as {'a host-published' if port.on_host else 'an ingress'} port"
                 )
+
+
+def check_not_reserved(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:
+    """Raises InvalidArgument for a new ingress port that would take the swarm's own traffic on every node."""
+    cluster = view.cluster()
+    reserved = {("udp", (cluster.wire.port if cluster is not None else 0) or DATA_PATH_PORT): "overlay networks"}
+    for node in view.all(Node):
+        if node.manager_status is not None and node.manager_status.addr:
+            reserved["tcp", int(split(node.manager_status.addr)[1])] = "managers"
+    for protocol, number in sorted((_ingress_ports(spec) - _ingress_ports(before)) & reserved.keys()):
+        raise InvalidArgument(f"port '{number}/{protocol}' is in use by the swarm's {reserved[protocol, number]}")
+
+
+def _ingress_ports(spec: ServiceSpec | None) -> set[tuple[str, int]]:
+    ports = spec.endpoint_spec.ports if spec is not None and spec.endpoint_spec is not None else []
+    return {(port.protocol, port.published_port) for port in ports if not port.on_host}

@@ -18,6 +18,7 @@ have a health check. In a stack, the short names of the compose file will do."""
 COMPLETED: Final = "completed"
 """After a name and a colon: the tasks of that service have to exit with 0, as those of a job."""
 WAITING: Final = "waiting for service "
+ABSENT: Final = ", which does not exist"
 STACK: Final = "com.docker.stack.namespace"
 
 
@@ -54,7 +55,7 @@ def hindrance(view: View, task: Task) -> str:
     for dependency in dependencies(task.labels):
         service = _find(view, task.labels, dependency.name)
         if service is None:
-            return f"{WAITING}{dependency.name}, which does not exist"
+            return f"{WAITING}{dependency.name}{ABSENT}"
         if not _is_ready(service, view.tasks_of_service(service.id), completed=dependency.completed):
             cycle = f", which waits for {task.service_name}" if _waits_for(view, service, task.service_id) else ""
             return f"{WAITING}{service.spec.name}{cycle}"

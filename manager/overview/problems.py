@@ -24,7 +24,7 @@ from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
-from manager.labels.dependson import WAITING
+from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.overview.datapaths import path_problems
 from manager.overview.localvolumes import moves, services_with_data
@@ -437,7 +437,8 @@ def _end(last: Task | None) -> str:
 def _is_late(task: Task, entry: Waiting, now: int) -> bool:
     if task.status.state.terminal:  # given up
         return True
-    if task.status.err.startswith(WAITING):  # that service has its own problems
+    # A service that exists has its own problems.
+    if task.status.err.startswith(WAITING) and not task.status.err.endswith(ABSENT):
         return now - entry.since > LONG_NS
     if task.status.state is TaskState.PENDING and task.status.err:  # no node takes the task
         return True

@@ -275,6 +275,16 @@ async def test_the_same_spec_again_leaves_an_update_as_it_is() -> None:
     assert (await update(replace(changed, labels={"a": "1"}))).update_status is None
 
 
+async def test_a_service_cannot_publish_the_ports_of_the_swarm_itself() -> None:
+    store, writes, _ = await api()
+    manager = replace(make.node("m9"), manager_status=ManagerStatus(addr="10.0.0.9:2377"))
+    await store.update(Component.MANAGER, lambda batch: batch.put(manager))
+    for protocol, number in (("udp", 4789), ("tcp", 2377)):
+        ports = EndpointSpec(ports=[PortConfig(target_port=80, published_port=number, protocol=protocol)])
+        with pytest.raises(errors.InvalidArgument, match=f"'{number}/{protocol}' is in use by the swarm"):
+            await writes.create_service(ops.CreateService(spec=replace(spec("a"), endpoint_spec=ports)))
+
+
 async def test_a_published_port_has_one_owner() -> None:
     _, writes, _ = await api()
     port = EndpointSpec(ports=[PortConfig(target_port=80, published_port=8080)])
