@@ -537,6 +537,21 @@ async def test_a_killed_monitor_ends_its_container_and_says_so(bench: Bench) -> 
     await bench.runtime.delete(cid)
 
 
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runtime, "SILENT_MONITOR_S", 0.1)
+
+
+async def test_a_container_ends_although_its_monitor_hangs(impatient: None, bench: Bench) -> None:
+    cid, process = await bench.create(["sleep", "60"])
+    await bench.runtime.start(cid)
+    os.kill(int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text()), signal.SIGSTOP)
+    os.kill(process.pid, signal.SIGKILL)
+    async with asyncio.timeout(30):
+        assert (await process.wait()).error == "the container's monitor died"
+    await bench.runtime.delete(cid)
+
+
 @pytest.mark.parametrize("content", [None, ""])
 async def test_a_directory_that_was_never_filled_is_removed_alone(bench: Bench, content: str | None) -> None:
     cid, _process = await bench.create(["sleep", "100"])

@@ -309,7 +309,7 @@ class FakeVolumes:
         self.holds = {(name, holder) for name, holder in self.holds if holder in holders}
         self.mounted = {(name, user) for name, user in self.mounted if user in users}
 
-    async def remove(self, name: str) -> None:
+    async def remove(self, name: str, *, keep_claimed: bool = False) -> None:
         if any(held == name for held, _ in self.holds):
             raise Conflict(f"volume is in use: {name}")
         self.volumes.discard(name)

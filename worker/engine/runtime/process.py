@@ -127,6 +127,16 @@ class MonitoredProcess(asyncio.Protocol):
         """Wait until the process exists; returns the error, or ""."""
         return await asyncio.shield(self._ready)
 
+    def unresponsive_monitor(self) -> int:
+        """The monitor's pid if the process has ended and the monitor has not collected it yet; otherwise 0."""
+        try:
+            fields = Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b")")[2].split()
+            self.kill(0)  # by the pidfd: the pid was still this process's
+        except (OSError, NotFound):
+            return 0
+        state, parent, threads = fields[0], int(fields[1]), int(fields[17])
+        return parent if state == b"Z" and threads == 1 and not self.ended else 0
+
     async def attach_first(self) -> None:
         """Attach on behalf of the first `attach` to come, before the monitor creates the process.
 

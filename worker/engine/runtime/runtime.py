@@ -24,7 +24,7 @@ import msgspec
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base import faultpoint, smallfiles
 from base.clock import Clock, SystemClock
-from base.supervise import TaskOwner, alongside, to_its_end
+from base.supervise import OnFailure, TaskOwner, alongside, to_its_end
 from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer, scopes
 from worker.engine.runtime.bpf_cache import BpfCache
@@ -95,6 +95,19 @@ class MonitorRuntime:
             directory.chmod(0o700)
         self._bpf = BpfCache(self._seccomp, await self._crun.version())
         await self._zygote.start()
+        self._owner.supervise(self._watch_monitors, name="monitors", on_failure=OnFailure.RESTART)
+
+    async def _watch_monitors(self) -> None:
+        """Only its monitor reports the end of a container, so one that hangs would keep a dead container running."""
+        suspects: set[tuple[str, int]] = set()
+        while True:
+            await asyncio.sleep(SILENT_MONITOR_S)
+            found = {(key, pid) for key, each in self._running.items() if (pid := each.unresponsive_monitor()) > 1}
+            for container_id, pid in found & suspects:
+                log.error("killing a monitor that does not notice its container's end container=%s", container_id[:12])
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            suspects = found
 
     async def _place_zygote(self, pid: int) -> None:
         self._shared_scope = False

@@ -10,6 +10,7 @@ import atexit
 import errno
 import os
 import socket
+import struct
 import subprocess
 import sys
 import threading
@@ -19,6 +20,9 @@ from base.offload import Pool
 from worker.engine.networks.kernel import nfthelper
 from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
 from worker.engine.networks.kernel.nftsplit import halves
+
+RESPONSE_S = 120
+"""A helper that takes longer for one transaction is replaced."""
 
 
 class _Helper:
@@ -93,6 +97,7 @@ class Context:
     def _open(self) -> None:
         self._connection, theirs = socket.socketpair()
         try:
+            self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", RESPONSE_S, 0))
             with theirs:
                 _helper.open_context(theirs)
             self._response()
@@ -128,7 +133,11 @@ class Context:
             raise Internal(f"nftables: the helper process exited: {error}") from None
 
     def _response(self) -> str:
-        kind, body = receive_frame(self._connection)
+        try:
+            kind, body = receive_frame(self._connection)
+        except BlockingIOError:
+            _helper.close()
+            raise ConnectionAbortedError(f"it did not respond in {RESPONSE_S} s, and was killed") from None
         if kind == nfthelper.FAILED:
             raise Internal(body.decode(errors="replace"))
         return body.decode()
