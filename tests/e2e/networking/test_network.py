@@ -184,6 +184,11 @@ def test_what_others_delete_is_put_back(swarm_lab: Lab, net: str) -> None:
     for address in addresses(swarm_lab, "web").values():
         assert get(swarm_lab, "w1", inside["w1"], f"http://{address}/cgi-bin/who")
     assert check(swarm_lab, "w1")["Repairs"] == []
+    for damage in (("set", "vxlan0", "down"), ("delete", "vxlan0")):
+        assert swarm_lab.run("w1", "nsenter", f"--net={vxlan}", "ip", "link", *damage).returncode == 0
+        assert check(swarm_lab, "w1")["Failures"] == []
+        for address in addresses(swarm_lab, "web").values():
+            assert get(swarm_lab, "w1", inside["w1"], f"http://{address}/cgi-bin/who"), damage
 
 
 def test_nothing_of_a_network_is_left(swarm_lab: Lab) -> None:

@@ -49,10 +49,14 @@ def open_overlay(route: RouteSocket, bridge: int, names: tuple[str, str], pool: 
     if not (NET / "ipv6").exists():
         raise NotSupported("EnableIPv6: this host's kernel has no IPv6")
     for name in names:
-        sysctl(f"ipv6/conf/{name}/addr_gen_mode", "1")  # the kernel generates no address of its own
-        sysctl(f"ipv6/conf/{name}/accept_ra", "0")
-        sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
+        enable_without_address(name)
     route.add_address6(bridge, pool.gateway, int(pool.subnet.partition("/")[2]))
+
+
+def enable_without_address(name: str) -> None:
+    sysctl(f"ipv6/conf/{name}/addr_gen_mode", "1")  # the kernel generates no address of its own
+    sysctl(f"ipv6/conf/{name}/accept_ra", "0")
+    sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
 
 
 def forward() -> None:

@@ -69,7 +69,7 @@ def _link_info(kind: str, data: bytes) -> bytes:
 
 
 def _seen(message: bytes) -> LinkSeen:
-    (index,) = struct.unpack_from("=i", message, 4)
+    index, flags = struct.unpack_from("=iI", message, 4)
     about = attributes(message[len(_link_header()) :])
     kind = attributes(about.get(_IFLA_LINKINFO, b"")).get(_INFO_KIND, b"")
     return LinkSeen(
@@ -78,6 +78,7 @@ def _seen(message: bytes) -> LinkSeen:
         kind=kind.rstrip(b"\0").decode(),
         master=int.from_bytes(about.get(_IFLA_MASTER, b""), sys.byteorder),
         mtu=int.from_bytes(about.get(_IFLA_MTU, b""), sys.byteorder),
+        up=bool(flags & _IFF_UP),
     )
 
 
@@ -111,6 +112,7 @@ class LinkSeen(msgspec.Struct, frozen=True):
     master: int
     """Index of the bridge or bond above this link; 0 for none."""
     mtu: int = 0
+    up: bool = True
 
 
 class Neighbour(msgspec.Struct, frozen=True):

@@ -475,6 +475,7 @@ class Overlays:
                 stood = self._peers.pop(network.id, None) is not None
                 await self._set_up(network.id)
                 return "namespace was missing" if stood else ""  # a container is about to join
+            relinked = await self._run(vxlan.repair_link, path, network)
             await self._filters.write_sources(network)
             links = {made.link for sandbox in self._sandboxes() for made in sandbox.endpoints}
             links |= self._lingering.get(network.id, set())
@@ -485,11 +486,13 @@ class Overlays:
                 self._peers[network.id] = wanted
                 await self._filters.write(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
-                if network.id in self._learning:  # learnt entries are newer than the state
+                if network.id in self._learning and not relinked:  # learnt entries are newer than the state
                     found = vxlan.Difference({}, frozenset())
-                if not found:
+                if not found and not relinked:
                     return "wrong MTU" if wrong_mtu else ""
                 await self._run(vxlan.change, path, found.missing, found.surplus)
+        if relinked:
+            return "the VXLAN link was down or missing"
         return f"{len(found.missing)} entries missing or wrong, {len(found.surplus)} too many"
 
     async def _sweep(self, repairs: list[str]) -> None:

@@ -24,7 +24,7 @@ from api.types.dataplane import Overlay
 from api.wire.ipam import mac_of
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.links import index_of, make_sandbox
-from worker.engine.networks.kernel.rtnl import RouteSocket
+from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
@@ -53,6 +53,8 @@ def ensure(path: Path, overlay: Overlay) -> bool:
     """Make the network's namespace unless it exists; returns whether it was made. A failure leaves nothing behind."""
     if netns.is_namespace(path) and netns.call(path, lambda: index_of(VXLAN) is not None):
         return False
+    if netns.is_namespace(path) and any(link.kind == "veth" and link.master for link in netns.call(path, _links)):
+        return repair_link(path, overlay)  # a new namespace would cut these containers off
     remove(path)
     make_sandbox(path)
     try:
@@ -62,6 +64,38 @@ def ensure(path: Path, overlay: Overlay) -> bool:
         remove(path)
         raise
     return True
+
+
+def repair_link(path: Path, overlay: Overlay) -> bool:
+    """Put the VXLAN link back if it was removed, set down or taken off the bridge. Returns whether it was."""
+    link = next((each for each in netns.call(path, _links) if each.name == VXLAN), None)
+    if link is not None and link.up and link.master:
+        return False
+    if link is None:
+        _add_vxlan(path, overlay)
+
+    def work() -> None:
+        with RouteSocket() as route:
+            _connect(route, overlay)
+        if overlay.pool6 is not None:
+            links6.enable_without_address(VXLAN)
+
+    netns.call(path, work)
+    return True
+
+
+def _links() -> list[LinkSeen]:
+    with RouteSocket() as route:
+        return route.all_links()
+
+
+def _connect(route: RouteSocket, overlay: Overlay) -> None:
+    vxlan = socket.if_nametoindex(VXLAN)
+    route.set_mtu(vxlan, overlay.mtu)
+    route.set_master(vxlan, socket.if_nametoindex(BRIDGE))
+    route.up(vxlan)
+    # links.py sets the entries for this host's containers; all others are behind this port
+    route.no_learning(vxlan)
 
 
 def udp_port(overlay: Overlay) -> int:
@@ -89,20 +123,16 @@ def _arrange(overlay: Overlay) -> None:
             sysctl(f"bridge/bridge-nf-call-{program}", "0")
     with RouteSocket() as route:
         route.add_link(BRIDGE, "bridge", mtu=overlay.mtu)
-        bridge, vxlan = socket.if_nametoindex(BRIDGE), socket.if_nametoindex(VXLAN)
+        bridge = socket.if_nametoindex(BRIDGE)
         if overlay.pool6 is not None:
             # IPv6 neighbour discovery uses multicast. With snooping, the bridge would stop sending these requests to
             # the VXLAN link as soon as a container acts as a multicast querier.
             route.no_snooping(bridge)
         for pool in overlay.pools:
             route.add_address(bridge, pool.gateway, int(pool.subnet.partition("/")[2]))
-        route.set_mtu(vxlan, overlay.mtu)
-        route.set_master(vxlan, bridge)
-        route.up(vxlan)
+        _connect(route, overlay)
         route.up(bridge)
         route.keep_hardware_address(bridge)
-        # links.py sets the entries for this host's containers; all others are behind this port
-        route.no_learning(vxlan)
         if overlay.pool6 is not None:
             links6.open_overlay(route, bridge, (BRIDGE, VXLAN), overlay.pool6)
 
