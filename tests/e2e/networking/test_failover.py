@@ -128,7 +128,11 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
             load.clean(at_least=10)
     assert containers(lab, "db", ("w1",)) == before
     listing = 'for ns in /run/shoal/overlay/*; do nsenter --net="$ns" ip -d link show vxlan0; done'
-    assert lab.run("w1", "sh", "-c", listing).stdout.count(" nolearning ") == 2
+    until(
+        lambda: lab.run("w1", "sh", "-c", listing).stdout.count(" nolearning ") == 2,
+        timeout_s=20,
+        what="learning to end",
+    )
 
 
 def helpers(lab: Lab, host: str) -> list[str]:
