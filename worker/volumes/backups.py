@@ -11,7 +11,8 @@ import hashlib
 import logging
 import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +21,7 @@ from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
 from api.types.volumepeers import Mode, Snapshot
 from base.ids import swarm_id
 from base.locks import KeyedLocks
+from base.supervise import alongside
 from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
 from worker.volumes.copies import Copies
@@ -47,6 +49,8 @@ class Observer(NamedTuple):
     """Returns when no other backup of the swarm uses the repository."""
     waiting: Callable[[str], Awaitable[None]] = _nothing
     """Gets the description of a lock, and an empty text when that has gone."""
+    turn: asyncio.Event | None = None
+    """Set while the repository is reserved for this run."""
 
 
 class Backups:
@@ -62,8 +66,23 @@ class Backups:
         """Raises the reason if no snapshot was made. The report has an error if only the retention failed."""
         observer = observer or Observer()
         restic = Restic(order.repository, self._cache, observer.waiting)
-        async with self._slots:
+        async with self._slot(observer.turn or asyncio.Event()):
             return await (self._check if order.check else self._back_up)(order, restic, observer)
+
+    @asynccontextmanager
+    async def _slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
+        """A run that got its turn before this daemon restarted needs no slot: those that have one may wait for it."""
+        held = asyncio.Event()
+
+        async def hold() -> None:
+            async with self._slots:
+                held.set()
+                await asyncio.Event().wait()
+
+        async with alongside(hold()):
+            async with alongside(held.wait()) as first, alongside(turn.wait()) as second:
+                await asyncio.wait((first, second), return_when=asyncio.FIRST_COMPLETED)
+            yield
 
     async def _check(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
         await observer.await_turn()

@@ -328,7 +328,7 @@ class Jobs:
 
         try:
             async with self._showing(order.id, lambda: replicas[0].progress if replicas else Progress()):
-                report = await self._backups.run(order, Observer(replicas.append, await_turn, show))
+                report = await self._backups.run(order, Observer(replicas.append, await_turn, show, turn))
         except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
             report = VolumeReport(id=order.id, error=message_of(error))
             log.warning("backup failed name=%s error=%s", order.name, report.error)

@@ -194,7 +194,7 @@ async def test_a_bind_mount_is_backed_up_and_restored_into_a_volume(node, locati
         await node.backups.run(order(location, volumes=[], binds={name: str(tmp_path)}))
 
 
-async def test_a_node_runs_two_backups_at_a_time(node, location):
+async def test_a_node_runs_two_backups_at_a_time_and_one_that_has_its_turn(node, location):
     await volume(node)
     ready, turn = asyncio.Queue(), asyncio.Event()
 
@@ -205,6 +205,9 @@ async def test_a_node_runs_two_backups_at_a_time(node, location):
     runs = asyncio.gather(*(node.backups.run(order(location, name=n), Observer(await_turn=await_turn)) for n in "abc"))
     await ready.get()
     assert await ready.get() == backups.AT_ONCE == 2
+    (granted := asyncio.Event()).set()  # before a restart of the daemon, and the others now wait for this run
+    async with asyncio.timeout(60):
+        assert (await node.backups.run(order(location, name="d"), Observer(turn=granted))).snapshot
     turn.set()
     assert len({each.snapshot for each in await runs}) == 3
 
