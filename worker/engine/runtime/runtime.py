@@ -95,6 +95,8 @@ class MonitorRuntime:
             directory.chmod(0o700)
         self._bpf = BpfCache(self._seccomp, await self._crun.version())
         await self._zygote.start()
+        await self._owner.close()  # of an earlier `open`
+        self._owner = TaskOwner("runtime")
         self._owner.supervise(self._watch_monitors, name="monitors", on_failure=OnFailure.RESTART)
 
     async def _watch_monitors(self) -> None:
