@@ -16,7 +16,8 @@ def test_a_helper_that_hangs_is_replaced(monkeypatch):
     context = nft.Context()
     monkeypatch.setattr(nft, "RESPONSE_S", 5)
     impatient = nft.Context()
-    os.kill(nft._helper._running[0].pid, signal.SIGSTOP)
+    os.kill(pid := nft._helper._running[0].pid, signal.SIGSTOP)
+    os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)  # until all its threads have stopped
     with pytest.raises(Internal, match="did not respond"):
         impatient.run("describe tcp dport")
     assert not context.connected
