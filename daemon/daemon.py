@@ -44,6 +44,7 @@ from api.server.routers import (
     volume,
 )
 from api.server.routers import exec as exec_router
+from api.wire.hosts import names_of, split_host
 from base import logsetup
 from base.clock import SystemClock
 from base.supervise import OnFailure
@@ -54,7 +55,6 @@ from daemon.config.settings import Config, reloaded
 from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
-from daemon.hosts import names_of, split_host
 from daemon.listeners import forget_sockets, listen, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery

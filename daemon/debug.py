@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.errors import ShoalError
-from api.server.routers.debug import (
+from api.types.debug import (
     ClockCheck,
     MemberCheck,
     NetworkCheck,

@@ -16,9 +16,9 @@ from pathlib import Path
 from api.errors import Conflict, InvalidArgument
 from api.server import tls
 from api.server.app import App
+from api.wire.hosts import DEFAULT_HOST, split_host
 from base import pem
 from daemon.config.settings import Config
-from daemon.hosts import DEFAULT_HOST, split_host
 
 log = logging.getLogger(__name__)
 BACKLOG = 1024

@@ -34,12 +34,12 @@ from api.types.system import (
 )
 from api.wire import versions
 from api.wire.architectures import architecture_of
+from api.wire.hosts import split_host
 from base import cpus, smallfiles, taskhealth
 from base.clock import Clock, rfc3339nano
 from daemon import VERSION
 from daemon.config.settings import Config
 from daemon.engine import Engine
-from daemon.hosts import split_host
 from daemon.version import commit, with_commit
 from worker.agent.description import MEMINFO, describe, memory_bytes
 from worker.engine.events.bus import Subscription

@@ -12,9 +12,9 @@ from pathlib import Path
 from api.errors import InvalidArgument, ShoalError
 from api.server import tls
 from api.types.container import LogConfig
+from api.wire.hosts import split_host
 from daemon.config.networking import networking
 from daemon.config.settings import Config
-from daemon.hosts import split_host
 from worker.engine.logs.drivers.options import check_files, log_config
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple, NoReturn
 from unittest import mock
 
-from daemon.commands import COMMANDS
+from cli.commands import COMMANDS
 from daemon.config import settings
 from daemon.config.options import OPTIONS
 

@@ -18,7 +18,7 @@ STAGES = {"site": "site-full", "kernel": "kernel", "arm64": "arm64", "hosts": "h
 RULES = {
     "*/httpproxy* api/wire/httplabels.py */httpport.py": "*/test_http* */test_acme.py site/test_site.py",
     "*/volumes/* */volume*.py */homes.py": "*/volumes/* site/test_database.py",
-    "daemon/commands/deploy/* daemon/commands/oneoff/* examples/*": "*/test_deploy.py",
+    "cli/swarm/deploy/* cli/swarm/oneoff/* examples/*": "*/test_deploy.py",
     "worker/engine/networks/* manager/allocator/*": "integration/networks/* e2e/networking/* kernel/test_e[ns][cp]*",
     "worker/engine/build* worker/engine/remotecache/*": "integration/builds/* differential/test_*cache*",
     "worker/engine/images/* worker/engine/registry/* worker/distribution/* manager/images/* daemon/swarm/image*": (
@@ -37,10 +37,10 @@ RULES = {
     "manager/dispatcher/* worker/agent/*": "*/test_manager_faults.py */test_service_faults.py */test_failover.py",
     "api/types/* api/rpc/* tests/wirenames/pinned.txt": "*/test_release_upgrade.py",
     "worker/peers/* daemon/swarmwide/*": "*/test_peer_port.py */test_swarm_wide_api.py",
-    "daemon/ui/* daemon/stackcli.py manager/overview/*": "*/test_web_ui.py */test_observing.py",
-    "daemon/metrics/* daemon/commands/doctor/*": "*/test_observing.py */test_monitoring.py */test_self_test.py",
-    "daemon/commands/dockerimport/*": "*/test_import_docker.py",
-    "script/bootstrap script/package requirements/* pyproject.toml README.md daemon/commands/install*": (
+    "daemon/ui/* api/client/stackcli.py manager/overview/*": "*/test_web_ui.py */test_observing.py",
+    "daemon/metrics/* cli/host/doctor/*": "*/test_observing.py */test_monitoring.py */test_self_test.py",
+    "cli/host/dockerimport/*": "*/test_import_docker.py",
+    "script/bootstrap script/package requirements/* pyproject.toml README.md cli/host/install*": (
         "*/test_readme.py */test_pythons.py */test_install.py */test_provisioning.py hosts/*"
     ),
     "lab/* script/lab": "e2e/test_lab_command.py",

@@ -21,7 +21,7 @@ from pathlib import Path
 import coverage
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("api", "base", "ca", "daemon", "manager", "raft", "worker")
+PACKAGES = ("api", "base", "ca", "cli", "daemon", "manager", "raft", "worker")
 REPORT = ROOT / ".coverage-report"
 HOOK = Path(sysconfig.get_path("purelib"), "shoal-coverage.pth")
 SAVE_S = 1.0

@@ -15,8 +15,8 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types import genericresource
+from api.wire.hosts import split_host
 from daemon.config.options import LOG_LEVELS
-from daemon.hosts import split_host
 from worker.engine.runtime.runtimes import OWN_RUNTIMES
 
 

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.peers import PEER_PORT
+from api.wire.hosts import DEFAULT_HOST
 from daemon import version
 from daemon.config import configfile, defaults, gc, networking, replacedocker
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
 from daemon.config.parse import READERS, AddressPool, number, runtime_command
-from daemon.hosts import DEFAULT_HOST
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.idmap import SAME, IdMap

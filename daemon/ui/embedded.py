@@ -16,10 +16,10 @@ from api.errors import NotFound
 from api.server import tls
 from api.server.app import App
 from api.server.routers.ui import UiKey
+from api.wire.hosts import split_host
 from base import pem
 from base.unprivileged import Unprivileged, User
 from daemon.config.settings import Config
-from daemon.hosts import split_host
 from daemon.listeners import listen_privately, open_sockets
 from daemon.swarm.addresses import interface_addresses
 

@@ -18,11 +18,11 @@ from urllib.parse import quote
 
 import msgspec
 
+from api.client.stackcli import stack
+from api.client.stackplan import describe, dry_run
 from api.errors import InvalidArgument, Unavailable, Upstream
 from api.types.base import Api
 from base.offload import Pool
-from daemon.commands.plan import describe, dry_run
-from daemon.stackcli import stack
 from daemon.ui.daemonapi import DaemonApi
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 

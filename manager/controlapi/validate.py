@@ -34,10 +34,10 @@ from api.types.swarm import (
     TaskSpec,
     UpdateConfig,
 )
+from api.wire import constraints
 from base.clock import NS
 from manager.labels.definitions import moves_a_minute
 from manager.labels.validate import check_labels
-from manager.spec import constraints
 
 S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63

@@ -8,9 +8,8 @@ from collections.abc import Iterable, Iterator
 from api.types.httpproxy import CONFIG_ID, HostCertificate, HttpCertificate, HttpConfig, HttpListeners, HttpRoute
 from api.types.levels import HTTP_PROXY_LEVEL
 from api.types.objects import Node, Service, Task
-from api.wire import httplabels
+from api.wire import constraints, httplabels
 from api.wire.httplabels import HttpLabels
-from manager.spec import constraints
 from manager.store.view import View
 
 

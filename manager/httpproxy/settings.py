@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.httpproxy import AcmeSettings, HttpCertificate, HttpConfig, HttpListeners, HttpSettingsChange
+from api.wire import constraints
 from api.wire.httplabels import SECRET, TLS
 from base.clock import timestamp
 from manager import operations as ops
 from manager.httpproxy import renewal, x509
 from manager.httpproxy.checks import check_ports
 from manager.httpproxy.routes import config_of, routed_services
-from manager.spec import constraints
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 

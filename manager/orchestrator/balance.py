@@ -21,13 +21,13 @@ import msgspec
 
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement, Resources
+from api.wire import constraints
 from base.clock import NS
 from manager.labels.availability import min_available
 from manager.labels.definitions import moves_a_minute, volume_policy
 from manager.orchestrator.eviction import starts_beside
 from manager.orchestrator.restart import lost_with_node
 from manager.orchestrator.slots import is_dirty, replicas_of, slots_of
-from manager.spec import constraints
 from manager.spec.reservations import occupies, reservations
 from manager.spec.updatestatus import OVER
 

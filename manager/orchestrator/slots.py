@@ -17,12 +17,11 @@ import msgspec
 from api.types.lease import is_exclusive
 from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
-from api.wire import httplabels
+from api.wire import constraints, httplabels
 from base.clock import NS
 from manager.labels import homes
 from manager.labels.definitions import is_pinned
 from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
-from manager.spec import constraints
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
 

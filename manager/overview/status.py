@@ -1,6 +1,6 @@
 """The state of a service as `shoald status` shows it. Pure.
 
-A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `daemon/commands/status.py`.
+A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `cli/swarm/status.py`.
 """
 
 from __future__ import annotations

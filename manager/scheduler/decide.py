@@ -18,11 +18,11 @@ import msgspec
 
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
+from api.wire import constraints
 from base.clock import NS
 from base.diskerrors import NO_SPACE
 from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
-from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies, reservations
 

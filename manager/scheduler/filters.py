@@ -18,10 +18,9 @@ from api.types.levels import (
     need,
 )
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.wire import httplabels, publishing, runoptions
+from api.wire import constraints, httplabels, publishing, runoptions
 from api.wire.architectures import architecture_of
 from manager.labels import volumelabels
-from manager.spec import constraints
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
 from manager.store.tables import slot_key

@@ -16,8 +16,9 @@ from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
 from ca import autolock, certificates, tls
-from daemon.commands import COMMANDS, backup
-from daemon.commands.doctor.findings import Finding
+from cli.commands import COMMANDS
+from cli.host import backup
+from cli.host.doctor.findings import Finding
 from daemon.swarm import state
 from daemon.ui import wire as ui
 from manager import forward, operations
@@ -162,7 +163,7 @@ TEXTS = (
     "monitor.pid",
     "monitor.err",
 )
-FOREIGN_FILES = ("daemon.commands.dockerimport", "daemon.commands.doctor", "daemon.version")
+FOREIGN_FILES = ("cli.host.dockerimport", "cli.host.doctor", "daemon.version")
 """Modules that only look at files of the kernel and of other programs."""
 
 

@@ -12,7 +12,7 @@ from types import ModuleType
 
 import daemon
 
-PACKAGES = ("api", "base", "ca", "daemon", "manager", "raft", "worker")
+PACKAGES = ("api", "base", "ca", "cli", "daemon", "manager", "raft", "worker")
 ROOT = Path(daemon.__file__).parent.parent
 OWN_NAME = re.compile(r"(com\.|io\.|X-)?shoal[\w.:/-]+", re.IGNORECASE)
 """Labels, metrics, nftables tables, HTTP headers."""

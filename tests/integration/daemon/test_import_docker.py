@@ -56,8 +56,8 @@ SEEN = "5:6 4751 2\nrows\nrows\nunnamed\nwritten\n1\nkeeper\nholes\n"
 SHOW = "test -e /a || { touch /v/a /a; chown 5:6 /v/a /a; }; stat -c '%u %g' /v /v/a /a"
 KILLED = """
 import os, signal, sys
-from daemon.commands.dockerimport.report import Reporter
-from daemon.main import main
+from cli.host.dockerimport.report import Reporter
+from cli.main import main
 
 def count(self, size):
     if self.name == sys.argv[1]:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from base.privileges import Capability
-from daemon.main import USED as USED_BY_DAEMON
+from daemon.process import USED as USED_BY_DAEMON
 from lab.wait import until
 from tests.integration.shoald import Api, running
 from tests.support.guards import tar

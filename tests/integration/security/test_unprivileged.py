@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from api.client.stackcli import stack
 from api.errors import InvalidArgument
 from base.unprivileged import User
-from daemon.stackcli import stack
 from lab.paths import tool
 from tests.integration.shoald import Api, running
 from tests.support.metrics import metrics

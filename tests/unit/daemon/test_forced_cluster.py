@@ -16,7 +16,7 @@ from base.clock import NS
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer, new_unlock_key
 from ca.tls import channel
-from daemon.commands.backup import restore, take
+from cli.host.backup import restore, take
 from daemon.swarm import splitbrain
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
 from manager import logarchive

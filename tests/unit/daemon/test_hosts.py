@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.hosts import names_of
+from api.wire.hosts import names_of
 
 
 def test_a_machine_s_names() -> None:

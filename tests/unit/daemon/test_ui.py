@@ -18,7 +18,7 @@ from api.errors import Forbidden, NotInSwarm
 from api.server.app import App
 from api.server.http import Route
 from base.ipc.channel import Channel
-from daemon.commands.open import link
+from cli.host.open import link
 from daemon.ui import wire
 from daemon.ui.address import certified, found_at
 from daemon.ui.allowed import is_allowed

@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from aiohttp import web
 
+from api.client import stackcli
 from api.errors import InvalidArgument, Unavailable, Upstream
 from base.ipc.channel import Channel
-from daemon import stackcli
 from daemon.ui import stacks as stacks_module
 from daemon.ui import wire
 from daemon.ui.backend import UiBackend

@@ -232,7 +232,7 @@ def test_changed_runs_only_the_on_request_tests_of_the_changes(tree: Path) -> No
         subprocess.run([*git, *words], cwd=tree, check=True, capture_output=True)
     assert run(tree, "--changed", "HEAD")[:2] == (0, "test: no on-request tests belong to the changes since HEAD\n")
     assert run(tree, "--changed", "absent")[0] == 2
-    (tree / "daemon/commands/deploy").mkdir(parents=True)
-    (tree / "daemon/commands/deploy/new.py").touch()
+    (tree / "cli/swarm/deploy").mkdir(parents=True)
+    (tree / "cli/swarm/deploy/new.py").touch()
     code, said, summary = run(tree, "--changed", "HEAD")
     assert (code, [line.split()[:4] for line in summary[1:-1]]) == (0, [["thorough", "1", "0", "0"]]), said

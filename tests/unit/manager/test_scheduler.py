@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeState, NodeStatus, Task, TaskState
 from api.types.swarm import Driver, Placement, PlacementPreference, Platform, SpreadOver
+from api.wire import constraints
 from base.clock import NS
 from manager.scheduler.decide import Decision, decide
-from manager.spec import constraints
 from tests.support.feature_levels import at
 from tests.unit.manager import make
 

@@ -10,13 +10,13 @@ from importlib import import_module
 import pytest
 
 from api import errors
+from api.client import stackcli
 from api.rpc import errors as rpc_errors
 from api.types.base import Record
 from api.types.dataplane import OverlayChange
 from api.types.objects import Signer
 from base import unprivileged
-from daemon import stackcli
-from daemon.commands import COMMANDS
+from cli.commands import COMMANDS
 from manager import forward, operations
 from tests.wirenames import pins, source
 from worker.engine.networks.proxy import client
@@ -71,7 +71,7 @@ def test_modules_named_in_strings_exist():
 def test_commands_and_the_entry_point_exist():
     entry_point = tomllib.loads((source.ROOT / "pyproject.toml").read_text())["project"]["scripts"]["shoald"]
     assert entry_point == "daemon.main:main", "installed `shoald` scripts import this"
-    for target in (entry_point, *(f"daemon.commands.{command.entry_point}" for command in COMMANDS.values())):
+    for target in (entry_point, *(f"cli.{command.entry_point}" for command in COMMANDS.values())):
         module, _, function = target.partition(":")
         assert callable(getattr(import_module(module), function))
 

@@ -1,0 +1,1 @@
+"""Commands for this host. They may read the daemon's settings and files."""

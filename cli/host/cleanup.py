@@ -1,0 +1,118 @@
+"""Removes what a daemon leaves on its host: networks, cgroups and sockets for containers that keep running, and its
+data.
+
+`shoald uninstall` removes the former after the last container's end, and the data only on request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+from api.client.unixhttp import UnixConnection
+from api.errors import Conflict, Internal, InvalidArgument
+from daemon.config import settings as daemon_config
+from daemon.config.replacedocker import CGROUP_PARENT
+from daemon.config.settings import Config
+from worker.engine.networks.firewall import firewalld
+from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.httpproxy import supervisor as http_proxy
+from worker.engine.networks.kernel import nft
+from worker.engine.networks.kernel.links import Links
+from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
+
+SOCKET = "/run/shoal/shoal.sock"
+CGROUPS = Path("/sys/fs/cgroup")
+NOTES = "forwarding."
+"""Files that stay until the next boot: they tell a later daemon that the host forwards packets because of Shoal."""
+
+
+def settings() -> Config:
+    """The installed daemon's; the defaults if its file can't be read."""
+    try:
+        return daemon_config.load([])
+    except InvalidArgument:
+        return Config()
+
+
+def end_containers(config: Config) -> None:
+    """Remove all containers. Raises Conflict for a node of a swarm, whose managers would start tasks elsewhere or lose
+    their majority, and if containers run without a daemon."""
+    try:
+        about = _ask("GET", "/info")
+    except OSError:
+        if containers_run(config):
+            raise Conflict(
+                "containers are running, but shoald is not: start it with shoald install, and try again"
+            ) from None
+        return
+    if about["Swarm"]["LocalNodeState"] != "inactive":
+        raise Conflict("this host is a node of a swarm: run docker swarm leave first")
+    for container in _ask("GET", "/containers/json?all=1"):
+        _ask("DELETE", f"/containers/{container['Id']}?force=1&v=1")
+
+
+def _ask(method: str, path: str) -> Any:
+    with closing(UnixConnection(SOCKET)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        data = response.read()
+    if response.status >= 300 and response.status != 404:
+        raise Internal(f"{method} {path}: {data.decode(errors='replace').strip()}")
+    return json.loads(data) if data else None
+
+
+def containers_run(config: Config) -> bool:
+    """Whether any container has a monitor. Works without a daemon."""
+    return any(
+        any(each.iterdir()) for each in (config.exec_root / "m", *config.exec_root.glob("r/*/m")) if each.is_dir()
+    )
+
+
+def stop_http_proxy(config: Config) -> None:
+    """Free its ports, and remove its private keys. It outlives the daemon, and does not end with the last task."""
+    asyncio.run(http_proxy.remove(config.exec_root / "http"))
+
+
+def clear_host(config: Config) -> None:
+    """Remove what only containers need, after the daemon's end."""
+    table = table_name(str(config.data_root))
+    links = Links()
+    try:
+        links.remove_all([name for name in os.listdir("/sys/class/net") if links.owner(name) == table])
+    finally:
+        links.close()
+    nft.remove_here(table)
+    try:
+        asyncio.run(firewalld.remove())
+    except Internal as error:
+        sys.stderr.write(f"warning: {error.message}\n")
+    for top in (CGROUPS, *CGROUPS.glob("*/")):
+        for parent in (top / DEFAULT_CGROUP_PARENT, *[top / CGROUP_PARENT] * config.containers.replace_docker):
+            for path, _, _ in os.walk(parent, topdown=False):
+                with suppress(OSError):  # another daemon uses it
+                    os.rmdir(path)
+    _empty(config.exec_root, NOTES)
+
+
+def remove_data(config: Config) -> None:
+    """Remove images, volumes and all else in the data root."""
+    _empty(config.data_root)
+    with suppress(OSError):  # a disk of its own is mounted there
+        config.data_root.rmdir()
+
+
+def _empty(directory: Path, kept: str = "\0") -> None:
+    for each in list(directory.iterdir()) if directory.is_dir() else ():
+        if each.name.startswith(kept):
+            continue
+        if each.is_dir() and not each.is_symlink():
+            shutil.rmtree(each)
+        else:
+            each.unlink()

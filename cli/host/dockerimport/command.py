@@ -1,0 +1,81 @@
+"""`shoald import-docker`: images, volumes, networks and containers of a dockerd on this host, taken over.
+
+The source is read from its data root and never changed, whether its dockerd runs or not. Existing objects are skipped,
+so an interrupted command can be run again.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from api.errors import Cancelled, Forbidden, Upstream
+from api.wire.hosts import DEFAULT_HOST
+from cli.host.dockerimport.apply import Importer, alone, look
+from cli.host.dockerimport.dataroot import DataRoot
+from cli.host.dockerimport.owners import root_of
+from cli.host.dockerimport.plan import planned
+from cli.host.dockerimport.report import Reporter, summary
+from cli.host.dockerimport.source import KINDS
+from cli.host.dockerimport.target import Engine
+
+DATA_ROOT = "/var/lib/docker"
+_SOCKET = "unix://"
+
+
+def main(words: Sequence[str]) -> str:
+    """Returns the summary. Raises Upstream after the summary if any object failed, and the reason if the import can't
+    begin."""
+    given = _parser().parse_args(list(words))
+    if os.geteuid() != 0:
+        raise Forbidden("import-docker needs to be run as root: it reads and writes files of both engines")
+    kinds = [kind for kind in KINDS if getattr(given, f"{kind}s")] or list(KINDS)
+    path = data_root(given.source)
+    root = DataRoot(path, given.containerd)
+    engine = Engine(given.host)
+    with contextlib.nullcontext() if given.dry_run else alone(engine):
+        source = root.read()
+        there = look(engine)
+        plan = planned(source, there, kinds)
+        if given.dry_run:
+            lines = [f"would import: {line}" for line in plan.lines()] or ["nothing to import"]
+            return "\n".join([*lines, *summary([], plan.left).splitlines()[1:]])
+        roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
+        importer = Importer(engine, source, there, root.layers, Reporter(sys.stdout, len(plan.lines())), roots=roots)
+        try:
+            importer.carry(plan)
+        except KeyboardInterrupt:
+            raise Cancelled("interrupted; run the same command again to continue") from None
+    text = summary(importer.done, [*plan.left, *importer.failed])
+    failed = len(importer.failed) + sum(each.damaged for each in plan.left)
+    if failed:
+        sys.stdout.write(text + "\n")
+        raise Upstream("some objects were not imported; run the same command again to retry them")
+    return text
+
+
+def data_root(source: str) -> Path:
+    """Where the source lies; a running dockerd is asked."""
+    if not source.startswith(_SOCKET):
+        return Path(source)
+    return Path(Engine(source, version="").get("/info")["DockerRootDir"])
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="shoald import-docker",
+        description="Copy images, volumes, networks and containers from this host's dockerd, which is not changed.",
+    )
+    parser.add_argument(
+        "--from", dest="source", default=DATA_ROOT, help=f"data root of a dockerd ({DATA_ROOT}), or its unix:// socket"
+    )
+    parser.add_argument("--containerd", type=Path, help="root of its containerd, if that is not beside the data root")
+    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
+    for kind in KINDS:
+        parser.add_argument(f"--{kind}s", action="store_true", help=f"import {kind}s; without such flags, everything")
+    parser.add_argument("--dry-run", action="store_true", help="only show what would be imported")
+    return parser

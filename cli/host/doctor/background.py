@@ -1,0 +1,21 @@
+"""Findings about the daemon's background tasks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.server.routers.background import BackgroundTasks
+from cli.host.doctor.findings import Finding, fault, ok, warning
+
+_HINTS = {
+    "failing": "see the traceback in the log (journalctl -u shoald), and report it",
+    "stalled": "get a stack dump with kill -USR1, then restart shoald; containers keep running",
+}
+
+
+def judge(tasks: BackgroundTasks) -> Iterator[Finding]:
+    for each in tasks.problems:
+        level = warning if each.failures == 1 and not each.object_id else fault
+        yield level("background", each.message, _HINTS.get(each.state, ""))
+    if not tasks.problems:
+        yield ok("background", f"all {len(tasks.supervised)} tasks of the daemon are running")

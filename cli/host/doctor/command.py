@@ -1,0 +1,197 @@
+"""`shoald doctor`: examines this host and its swarm, and names faults with their hints. Leaves nothing changed."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, Unavailable
+from api.server.routers.background import BackgroundTasks
+from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
+from api.wire.architectures import unsupported
+from api.wire.hosts import DEFAULT_HOST, split_host
+from cli.host.doctor import (
+    background,
+    firewall,
+    host,
+    hostfacts,
+    kernel,
+    logs,
+    paths,
+    recovery,
+    selftest,
+    swarm,
+    swarmfacts,
+)
+from cli.host.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
+from cli.host.doctor.hostfacts import PortWanted
+from daemon.config import settings as daemon_config
+from daemon.config.settings import DEFAULT_CONFIG_FILE, Config
+from daemon.stackdump import THREADS_FILE
+from daemon.swarm.addresses import SWARM_PORT
+from daemon.swarm.state import read_state
+from worker.engine.networks.kernel import xfrm
+from worker.engine.networks.overlay import vxlan
+
+SELF_TEST_S = 45.0
+"""More than the daemon's own deadline for the test."""
+
+
+def main(words: Sequence[str]) -> str:
+    """Returns a line for each check. Ends the process with status 1 after a fault.
+
+    Raises InvalidArgument for users without the rights for the checks.
+    """
+    parser = argparse.ArgumentParser(
+        prog="shoald doctor",
+        description="Check this host and its swarm for problems. Runs a test container, and removes it.",
+    )
+    parser.add_argument("-H", "--host", default="", help="unix socket of the daemon (default: as configured)")
+    parser.add_argument("--config-file", default="", help=f"the daemon's settings (default {DEFAULT_CONFIG_FILE})")
+    parser.add_argument("--data-root", default="", help="the daemon's data root, if it was set by a flag")
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    given = parser.parse_args(list(words))
+    if os.geteuid():
+        raise InvalidArgument("must be run as root, to check ports, firewalls and certificates")
+    config, findings = _configured(given.config_file, given.data_root)
+    if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
+        findings.append(fault("kernel", *reason.split(": ", 1)))
+    findings += asyncio.run(examine(config, given.host))
+    text = as_json(findings) if given.json else as_text(findings)
+    if wrong(findings):
+        sys.stdout.write(f"{text}\n")
+        raise SystemExit(1)
+    return text
+
+
+def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
+    """The readable settings of the daemon, and the faults in the others."""
+    flags = [f"--config-file={file}"] if file else []
+    flags += [f"--data-root={data_root}"] if data_root else []
+    try:
+        return daemon_config.load(flags), []
+    except InvalidArgument as error:
+        config = Config(data_root=Path(data_root)) if data_root else Config()
+        hint = "correct the settings, and check them with shoald --validate"
+        why = error.message.replace("\n", "; ")
+        return config, [fault("settings", f"shoald cannot start with these settings: {why}", hint)]
+
+
+async def examine(config: Config, host_given: str) -> list[Finding]:
+    """All findings. `host_given`: the daemon's socket, if the user named it. Raises InvalidArgument for any other kind
+    of socket."""
+    path = _socket(config, host_given)
+    client = swarmfacts.DaemonClient(path)
+    findings: list[Finding] = []
+    about: SystemInfo | None = None
+    try:
+        about = await swarmfacts.info(client)
+    except Unavailable as error:
+        process = hostfacts.lock_holder(config.data_root)
+        findings.append(_silent(path, error.message, process, config.exec_root, wanted=bool(host_given)))
+    else:
+        findings.append(ok("daemon", f"shoald {about.shoal_version or about.server_version} responds at {path}"))
+        config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
+        process = hostfacts.lock_holder(config.data_root)
+    in_swarm = about is not None and about.swarm.local_node_state != "inactive"
+    encrypted = in_swarm and await swarmfacts.encrypted(client)
+    ports = _ports(config, about, encrypted=encrypted)
+    async with asyncio.TaskGroup() as group:
+        looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
+        asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
+    lost = await swarmfacts.losses(client) if about is not None else None
+    stalled = await _stalled_paths(client) if about is not None else []
+    rotation = await _log_rotation(client) if about is not None else None
+    tasks = await _background_tasks(client) if about is not None else None
+    pending = await _pending_settings(client) if about is not None else []
+    in_kernel = hostfacts.read_kernel()
+    base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
+    reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
+    return [
+        *findings,
+        *(background.judge(tasks) if tasks is not None else ()),
+        *(warning("settings", text, "restart shoald as described, or undo the change") for text in pending),
+        *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
+        *(recovery.judge(lost) if lost is not None else ()),
+        *paths.judge(stalled),
+        *(logs.judge(rotation) if rotation is not None else ()),
+        *host.judge(looking.result(), running=about is not None),
+        *([await _self_test(client)] if about is not None else ()),
+        *firewall.judge(base_chains, running=about is not None, wanted=reached),
+        *(swarm.judge(asking.result()) if asking is not None else ()),
+    ]
+
+
+async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
+    try:
+        return selftest.judge(await client.post("/debug/self-test", SelfTestResult, SELF_TEST_S))
+    except Unavailable as error:
+        hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
+        return warning("containers", f"no test container was run: {error.message}", hint)
+
+
+async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:
+    with suppress(Unavailable):  # a daemon before 0.2.0
+        return await client.get("/debug/stalled-paths", list[StalledPath])
+    return []
+
+
+async def _background_tasks(client: swarmfacts.DaemonClient) -> BackgroundTasks | None:
+    with suppress(Unavailable):  # a daemon before 0.3.0
+        return await client.get("/debug/background-tasks", BackgroundTasks)
+    return None
+
+
+async def _pending_settings(client: swarmfacts.DaemonClient) -> list[str]:
+    with suppress(Unavailable):  # a daemon before 0.3.0
+        return await client.get("/debug/pending-settings", list[str])
+    return []
+
+
+async def _log_rotation(client: swarmfacts.DaemonClient) -> LogRotation | None:
+    with suppress(Unavailable):  # a daemon before 0.2.0
+        return await client.get("/debug/log-rotation", LogRotation)
+    return None
+
+
+def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:
+    """A swarm's ports on this host, with a mark for ports needed now."""
+    listen, data_path, part = SWARM_PORT, vxlan.PORT, about.swarm if about is not None else SwarmInfo()
+    with suppress(OSError, ValueError):  # for root's eyes only, or damaged: the daemon says so
+        if (state := read_state(config.data_root / "swarm")) is not None:
+            listen = int(state.listen_addr.rpartition(":")[2])
+    if part.cluster is not None:
+        data_path = part.cluster.data_path_port or vxlan.PORT
+    return [
+        PortWanted(listen, "tcp", needed=part.control_available),
+        PortWanted(data_path, "udp", needed=part.local_node_state != "inactive"),
+        PortWanted(xfrm.PORT, "udp", needed=encrypted),
+    ]
+
+
+def _socket(config: Config, given: str) -> str:
+    hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
+    path = next((address for kind, address, _ in hosts if kind == "unix"), "")
+    if not path:
+        raise InvalidArgument(f"{given}: this command supports only unix sockets")
+    return path
+
+
+def _silent(path: str, why: str, process: int, exec_root: Path, *, wanted: bool) -> Finding:
+    """Nobody answers at the daemon's socket."""
+    if process:
+        return fault(
+            "daemon",
+            f"shoald is running (process {process}), but does not respond at {path}: {why}",
+            f"pass -H if it uses another socket. If it hangs, kill -USR1 {process} writes its stacks to "
+            f"{exec_root / THREADS_FILE}",
+        )
+    level = fault if wanted else warning
+    return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoald install")

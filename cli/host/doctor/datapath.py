@@ -1,0 +1,32 @@
+"""Judges the overlay data path from this node to the others, by the daemon's probes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from api.types.debug import PeerCheck
+from cli.host.doctor.findings import Finding, fault, ok
+
+ETHERNET_MTU = 1500
+
+
+def judge(peers: Sequence[PeerCheck]) -> Iterator[Finding]:
+    lost = [peer for peer in peers if peer.state in ("silent", "no-contact")]
+    for peer in lost:
+        what = "has stopped responding" if peer.state == "silent" else "has never responded"
+        yield fault(
+            "overlay",
+            f"the node at {peer.addr} {what} to probes over VXLAN",
+            f"check that the host is up, and that firewalls allow UDP port {peer.port} in both directions",
+        )
+    responding = [peer for peer in peers if peer.state == "responds"]
+    if not responding:
+        return
+    text = f"{len(responding)} of {len(peers)} nodes that share a network with this one respond over VXLAN"
+    measured = [peer for peer in responding if peer.path_mtu]
+    if measured:
+        smallest = min(measured, key=lambda peer: peer.path_mtu)
+        text += f"; path MTU {smallest.path_mtu}"
+        if smallest.path_mtu < ETHERNET_MTU:
+            text += f" to {smallest.addr}"
+    yield ok("overlay", text)

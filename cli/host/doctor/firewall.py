@@ -1,0 +1,138 @@
+"""Foreign firewall rules that keep packets from containers, or other nodes from this node. Pure.
+
+`worker.engine.networks.firewall.foreignrules` has the chains that the daemon opens for containers by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from cli.host.doctor.findings import Finding, fault, ok, warning
+from worker.engine.networks.firewall.firewalld import ZONE
+from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
+
+OURS = "shoal_"
+"""Prefix of the daemon's own tables."""
+LINKS = ('"shoal', '"br-')
+"""Bridges of containers, by their names in rules."""
+
+
+class BaseChain(msgspec.Struct, frozen=True):
+    """A chain in the way of all packets of a kind."""
+
+    foreign_chain: ForeignChain
+    hook: str
+    """`forward` or `input`."""
+    chain: Chain
+    named: frozenset[int] | None = None
+    """Ports named in rules of its table; None: some rules can't be read."""
+    zoned: bool = False
+    """Its table sends packets to the daemon's firewalld zone."""
+
+
+def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
+    """Foreign chains with their hooks, from the JSON of `list chains`."""
+    chains = [each["chain"] for each in msgspec.json.decode(listing)["nftables"] if "chain" in each]
+    return [
+        (ForeignChain(chain["family"], chain["table"], chain["name"]), chain["hook"])
+        for chain in chains
+        if chain.get("hook") in ("forward", "input")
+        and chain.get("type") == "filter"
+        and chain["family"] in ("ip", "inet")
+        and not chain["table"].startswith(OURS)
+    ]
+
+
+def uses_zone(listing: str) -> bool:
+    """From the JSON of `list table`."""
+    rules = (each["rule"]["expr"] for each in msgspec.json.decode(listing)["nftables"] if "rule" in each)
+    calls = (part.get("jump") or part.get("goto") for rule in rules for part in rule)
+    return {"target": f"filter_FWD_{ZONE}"} in calls
+
+
+def ports_named(listing: str) -> frozenset[int] | None:
+    """From the JSON of `list table`. None for a table with rules of the older iptables' modules, unreadable here."""
+    found: set[int] = set()
+    for each in msgspec.json.decode(listing)["nftables"]:
+        for part in each.get("rule", {}).get("expr", ()):
+            if "xt" in part and part["xt"].get("type") == "match":
+                return None
+            match = part.get("match", {})
+            if _field(match.get("left")) == "dport":
+                found.update(_numbers(match.get("right")))
+        if "set" in each:
+            found.update(_numbers(each["set"].get("elem")))
+    return frozenset(found)
+
+
+def _field(left: Any) -> str:
+    return str(left.get("payload", {}).get("field", "")) if isinstance(left, dict) else ""
+
+
+def _numbers(value: Any) -> Iterator[int]:
+    """Of a port, a set or a range."""
+    if isinstance(value, int):
+        yield value
+    elif isinstance(value, list):
+        for each in value:
+            yield from _numbers(each)
+    elif isinstance(value, dict) and isinstance(span := value.get("range"), list):
+        first, last = span
+        if isinstance(first, int) and isinstance(last, int):
+            yield from range(first, last + 1)
+    elif isinstance(value, dict):
+        yield from _numbers(value.get("set") or value.get("elem"))
+
+
+def judge(found: Sequence[BaseChain], *, running: bool, wanted: Collection[str]) -> Iterator[Finding]:
+    """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`."""
+    findings: list[Finding] = []
+    for base_chain in found:
+        findings += (
+            _forward(base_chain, running=running) if base_chain.hook == "forward" else _input(base_chain, wanted)
+        )
+    yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
+
+
+def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
+    foreign_chain, chain = base_chain.foreign_chain, base_chain.chain
+    if not chain.refuses_all():
+        return
+    name = f"{foreign_chain.address}, chain {foreign_chain.chain},"
+    if any(
+        (foreign_chain.family, foreign_chain.table, foreign_chain.chain) == (each.family, each.table, each.chain)
+        for each in FOREIGN_CHAINS
+    ):
+        if running and not base_chain.zoned and not any(called.startswith(OWN) for called in chain.calls()):
+            yield fault(
+                "firewall",
+                f"{name} drops container traffic, and shoald failed to add its rule there",
+                "search shoald's log for \"another program's firewall\"",
+            )
+        return
+    if any(link in text for text, _ in chain.rules for link in LINKS):
+        return  # the operator has thought of the port
+    level = warning if any(text.endswith("accept") for text, _ in chain.rules) else fault
+    yield level("firewall", f"{name} drops forwarded packets, including those of containers", _hint(foreign_chain))
+
+
+def _hint(foreign_chain: ForeignChain) -> str:
+    rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain} iifname"
+    return f"""{rule} '"shoal*"' accept; repeat with oifname, and both with "br-*", to allow the container bridges"""
+
+
+def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
+    if base_chain.named is None or not base_chain.chain.refuses_all():
+        return
+    closed = [port for port in wanted if int(port.partition("/")[0]) not in base_chain.named]
+    if closed:
+        yield warning(
+            "firewall",
+            f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, "
+            "drops incoming packets, and no rule allows "
+            f"{', '.join(closed)}: other nodes may not reach this one",
+            "open these ports to the other nodes",
+        )

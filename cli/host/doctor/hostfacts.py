@@ -1,0 +1,232 @@
+"""Reads the facts for `host.py`, `kernel.py` and `firewall.py`. Changes nothing; blocks for a few seconds at most."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from cryptography import x509
+
+from api.errors import Internal
+from base import openfiles
+from base.clock import NS
+from ca.identity import CERTIFICATE
+from cli.host.doctor import firewall, kernel
+from cli.host.doctor.firewall import BaseChain
+from cli.host.doctor.host import Certificate, Cgroups, Disk, HostFacts, Port, Runtime
+from cli.host.doctor.kernel import Kernel, filters
+from daemon.config.settings import Config
+from worker.engine.networks.firewall import foreignrules, legacy
+from worker.engine.networks.kernel.nft import Context
+from worker.engine.runtime.host import read_host
+
+PROGRAM_S = 2.0
+CGROUPS = Path("/sys/fs/cgroup")
+_LISTENING, _UNCONNECTED = "0A", "07"
+"""States in /proc/net/tcp and udp."""
+
+
+class PortWanted(msgspec.Struct, frozen=True):
+    number: int
+    protocol: str
+    needed: bool
+    """See `Port`."""
+
+
+def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
+    """`daemon`: the daemon's process, or 0."""
+    open_files, open_files_max = openfiles.usage(daemon) if daemon else (0, 0)
+    return HostFacts(
+        cgroups=_cgroups(),
+        runtime=_runtime(config.runtime),
+        nftables=_nftables(),
+        disk=_disk(config.data_root),
+        certificates=list(_certificates(config)),
+        ports=list(_held(ports, daemon)),
+        forwarding=_text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
+        connections=_number("/proc/sys/net/netfilter/nf_conntrack_count"),
+        connections_max=_number("/proc/sys/net/netfilter/nf_conntrack_max"),
+        open_files=open_files,
+        open_files_max=open_files_max,
+        now_ns=time.time_ns(),
+    )
+
+
+def _text(path: str | Path) -> str:
+    with suppress(OSError):
+        return Path(path).read_text(errors="replace")
+    return ""
+
+
+def _number(path: str) -> int:
+    text = _text(path).strip()
+    return int(text) if text.isdecimal() else 0
+
+
+# --- kernel and programs ---------------------------------------------------------------------------------------------
+
+
+def read_kernel() -> Kernel:
+    release = os.uname().release
+    modules = Path("/lib/modules") / release
+    there = {path.name for path in Path("/sys/module").glob("*")}
+    there |= {"overlay"} if "\toverlay\n" in _text("/proc/filesystems") else set()
+    built_in = kernel.read_modules(_text(modules / "modules.builtin"))
+    listing = _text(modules / "modules.dep")
+    return Kernel(
+        release,
+        present=frozenset(there) | built_in,
+        loadable=kernel.read_modules(listing) if listing else None,
+        options=_options(release),
+        seccomp=Path("/proc/sys/kernel/seccomp").exists(),
+    )
+
+
+def _options(release: str) -> Mapping[str, str] | None:
+    with suppress(OSError, EOFError):
+        return kernel.read_options(gzip.decompress(Path("/proc/config.gz").read_bytes()).decode(errors="replace"))
+    text = _text(f"/boot/config-{release}")
+    return kernel.read_options(text) if text else None
+
+
+def _cgroups() -> Cgroups:
+    host = read_host(CGROUPS)
+    if host.cgroup_version == 2:
+        return Cgroups(2, frozenset(_text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
+    mounted = frozenset(path.name for path in CGROUPS.glob("*") if (path / "cgroup.procs").exists())
+    return Cgroups(1 if mounted else 0, mounted, host.swap_limit)
+
+
+def _runtime(name: str) -> Runtime:
+    path = shutil.which(name) or ""
+    done = None
+    with suppress(OSError, subprocess.SubprocessError):
+        done = subprocess.run([path, "--version"], capture_output=True, text=True, timeout=PROGRAM_S, check=False)
+    version = done.stdout.partition("\n")[0].rpartition(" ")[2] if done is not None and not done.returncode else ""
+    return Runtime(name, path, version)
+
+
+# --- disk and certificates -------------------------------------------------------------------------------------------
+
+
+def _disk(path: Path) -> Disk:
+    there = next(each for each in (path, *path.parents) if each.exists())
+    found = os.statvfs(there)
+    return Disk(
+        path=str(path),
+        filesystem=_filesystem(there),
+        total_bytes=found.f_blocks * found.f_frsize,
+        free_bytes=found.f_bavail * found.f_frsize,
+        inodes=found.f_files,
+        free_inodes=found.f_favail,
+    )
+
+
+def _filesystem(path: Path) -> str:
+    """The kind of the innermost mount with this path."""
+    device = os.stat(path).st_dev
+    number = f"{os.major(device)}:{os.minor(device)}"
+    lines = [line.split() for line in _text("/proc/self/mountinfo").splitlines()]
+    return next((fields[fields.index("-") + 1] for fields in reversed(lines) if fields[2] == number), "")
+
+
+def _certificates(config: Config) -> Iterator[Certificate]:
+    own = config.data_root / "swarm" / "certificates" / CERTIFICATE
+    for path, swarm in ((own, True), *([(config.tlscert, False)] if config.tls or config.tlsverify else [])):
+        with suppress(OSError, ValueError):  # the file is missing, or readable only for root
+            found = x509.load_pem_x509_certificate(path.read_bytes())
+            begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
+            yield Certificate(str(path), int(begins * NS), int(ends * NS), swarm)
+
+
+# --- ports -----------------------------------------------------------------------------------------------------------
+
+
+def _held(ports: Iterable[PortWanted], daemon: int) -> Iterator[Port]:
+    for port in ports:
+        inodes = set(_sockets(port))
+        holder = _holder(inodes) if inodes else 0  # VXLAN's own socket is the kernel's, and nobody's
+        others = holder not in (0, daemon)
+        name = f"{_text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
+        yield Port(port.number, port.protocol, name, port.needed)
+
+
+def _sockets(port: PortWanted) -> Iterator[str]:
+    """Inodes of the sockets on the port."""
+    state = _LISTENING if port.protocol == "tcp" else _UNCONNECTED
+    for family in ("", "6"):
+        for line in _text(f"/proc/net/{port.protocol}{family}").splitlines()[1:]:
+            fields = line.split()
+            if fields[3] == state and int(fields[1].rpartition(":")[2], 16) == port.number:
+                yield fields[9]
+
+
+def _holder(inodes: set[str]) -> int:
+    links = {f"socket:[{inode}]" for inode in inodes}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if any(os.readlink(each) in links for each in (process / "fd").iterdir()):
+                return int(process.name)
+    return 0
+
+
+def lock_holder(data_root: Path) -> int:
+    """The process of the daemon on a data root; 0 without a daemon."""
+    try:
+        found = os.stat(data_root / "lock")
+    except OSError:
+        return 0
+    foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
+    lines = (line.split() for line in _text("/proc/locks").splitlines())
+    return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
+
+
+# --- firewalls -------------------------------------------------------------------------------------------------------
+
+
+def _nftables() -> str:
+    try:
+        Context().free()
+    except Internal as error:
+        return error.message
+    return ""
+
+
+def read_base_chains(kernel: Kernel) -> list[BaseChain]:
+    """The foreign chains in the way of containers and other nodes."""
+    found: list[BaseChain] = []
+    if filters(kernel):
+        with suppress(Internal):
+            found += _by_nft()
+    for foreign_chain in filter(legacy.present, foreignrules.FOREIGN_CHAINS[:1]):
+        with suppress(Internal):
+            found.append(
+                BaseChain(foreign_chain, "forward", legacy.read(legacy.listed(foreign_chain), foreign_chain.chain))
+            )
+    return found
+
+
+def _by_nft() -> list[BaseChain]:
+    context = Context()
+    try:
+        ask = partial(context.run, json=True)
+        return [
+            BaseChain(
+                foreign_chain,
+                hook,
+                foreignrules.read(ask(f"list chain {foreign_chain.address} {foreign_chain.chain}")),
+                firewall.ports_named(ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
+                zoned=foreign_chain.table == "firewalld" and firewall.uses_zone(ask("list table inet firewalld")),
+            )
+            for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))
+        ]
+    finally:
+        context.free()

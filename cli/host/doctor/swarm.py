@@ -1,0 +1,200 @@
+"""The faults of a swarm, as seen by a node. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from api.types.debug import NodeCheck
+from api.types.overview import Problem
+from api.types.swarm_views import NodeView
+from api.types.system import SwarmInfo
+from cli.host.doctor import datapath
+from cli.host.doctor.findings import Finding, fault, ok, warning
+
+SLOW_S = 0.5
+"""To a manager and back; several such delays cause an election."""
+BEHIND = 1000
+"""Entries of the log."""
+CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
+LATER = frozenset({"disk", "certificates", "raft", "labels"})
+"""Problems that harm nobody yet."""
+
+
+class Reached(msgspec.Struct, frozen=True):
+    """A manager, and the time for a connection; None: unreachable, with the reason in `why`."""
+
+    node_id: str
+    addr: str
+    took_s: float | None
+    why: str = ""
+
+
+class SwarmFacts(msgspec.Struct, frozen=True):
+    swarm: SwarmInfo
+    reached: Sequence[Reached]
+    check: NodeCheck | None
+    """None: the daemon is of an older release."""
+    nodes: Sequence[NodeView]
+    """Empty on workers."""
+    problems: Sequence[Problem] | None
+    """None: not known."""
+    refused: str
+    """The managers' reason for reporting neither of these two."""
+    logs_set_aside: Sequence[str] = ()
+    """Paths of Raft logs that this host no longer uses."""
+
+
+def judge(facts: SwarmFacts) -> Iterator[Finding]:
+    swarm = facts.swarm
+    for path in facts.logs_set_aside:
+        yield warning(
+            "raft",
+            f"a Raft log was set aside, and still holds a swarm's secrets and root key: {path}",
+            f"when you no longer need it: rm {path}*",
+        )
+    match swarm.local_node_state:
+        case "inactive":
+            yield ok("swarm", "this host is not part of a swarm")
+            return
+        case "locked":
+            yield fault("swarm", "this manager is locked (autolock)", "docker swarm unlock")
+            return
+        case "active":
+            if swarm.error:
+                yield fault("swarm", swarm.error, "")
+        case state:
+            yield fault(
+                "swarm",
+                f"this node is not active in its swarm ({state}): {swarm.error or 'no manager has accepted it yet'}",
+                "check below that its managers are reachable. A removed node must leave and join again",
+            )
+    names = {node.id: node.description.hostname or node.id for node in facts.nodes}
+    yield from _managers(facts, names)
+    yield from _clocks(facts.check, names)
+    if facts.check is not None and facts.check.network_lag:
+        yield warning(
+            "network",
+            f"this node's networks are {facts.check.network_lag} Raft entries behind the managers",
+            "run shoald debug network-check to repair them and list any failures",
+        )
+    if facts.check is not None:
+        yield from datapath.judge(facts.check.peers)
+    if facts.nodes:
+        yield from _judged(facts)
+
+
+def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
+    views = {node.id: node.manager_status for node in facts.nodes if node.manager_status}
+    mute = {node_id for node_id, status in views.items() if status.reachability == "unreachable"}
+    if busy := _own_delay(facts):
+        yield warning(
+            "managers",
+            f"this host is busy: {busy:.1f} s to connect to any manager",
+            "check the CPU usage with top, and try again when the load is lower",
+        )
+    count, silent = len(facts.reached), [each for each in facts.reached if each.took_s is None or each.node_id in mute]
+    for each in facts.reached:
+        name = f"manager {names.get(each.node_id, each.node_id)} at {each.addr}"
+        if each.took_s is None:
+            yield fault(
+                "managers",
+                f"{name} is unreachable: {each.why}",
+                "check that its shoald is running, and that no firewall blocks that port",
+            )
+        elif each.node_id in mute:
+            yield fault(
+                "managers",
+                f"{name} accepts connections, but does not respond to the leader",
+                "check docker info there. Get a stack dump of its shoald with kill -USR1, then restart it",
+            )
+        elif each.took_s > SLOW_S and not busy:
+            yield warning(
+                "managers",
+                f"{name} is slow: {each.took_s:.1f} s to connect",
+                "managers need low latency: demote this one, and promote a closer node",
+            )
+    lost = count - len(silent) <= count // 2
+    if facts.refused or (lost and count):
+        yield fault(
+            "managers",
+            f"the swarm cannot accept changes: {facts.refused or 'it has lost its quorum of managers'}",
+            _quorum_hint(count, lost=lost),
+        )
+    elif count and count % 2 == 0:
+        yield warning(
+            "managers",
+            f"{count} managers tolerate no more failures than {count - 1}",
+            "use an odd number: docker node promote, docker node demote",
+        )
+    elif not silent:
+        yield ok("managers", f"{count} of {count} are reachable")
+    for member in facts.check.managers if facts.check is not None else ():
+        if member.heard and member.behind > BEHIND:
+            yield warning(
+                "managers",
+                f"the manager at {member.addr} is {member.behind} Raft entries behind",
+                "check its disk latency and CPU load",
+            )
+
+
+def _quorum_hint(count: int, *, lost: bool) -> str:
+    """Forcing a new cluster is for lost managers only, and a host that is cut off can't tell that they are lost."""
+    if not lost:
+        return "most managers accept connections and may have a leader: run shoald doctor on each of them"
+    return (
+        f"bring managers back, {count // 2 + 1} of {count} are needed; check on their own hosts whether they run, as "
+        "this host may be cut off. Only if they are lost permanently: docker swarm init --force-new-cluster on one "
+        "that "
+        "is left"
+    )
+
+
+def _own_delay(facts: SwarmFacts) -> float:
+    """The delay that this host itself adds to connections; 0 for a host that is quick enough.
+
+    A host's connection to its own manager never leaves the host. A worker has none, but then all managers seem slow.
+    """
+    took = {each.node_id: each.took_s for each in facts.reached if each.took_s is not None}
+    own = took.get(facts.swarm.node_id, min(took.values()) if len(took) > 1 else 0.0)
+    return own if own > SLOW_S else 0.0
+
+
+def _judged(facts: SwarmFacts) -> Iterator[Finding]:
+    """What the managers find wrong. `_managers` has tried the managers itself."""
+    if facts.problems is None:
+        yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
+        return
+    problems = [each for each in facts.problems if each.about != "managers"]
+    problems = [
+        each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
+    ]  # `background.py`
+    for each in problems:
+        level = warning if each.about in LATER else fault
+        yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)
+    about = {each.about for each in problems}
+    if "nodes" not in about:
+        count = len(facts.nodes)
+        yield ok("nodes", f"all {count} are ready" if count > 1 else "the only node is ready")
+    if "tasks" not in about:
+        yield ok("tasks", "all are running or starting")
+
+
+def _clocks(check: NodeCheck | None, names: dict[str, str]) -> Iterator[Finding]:
+    if check is None:
+        return
+    offsets = {names.get(node_id, node_id): ahead_ms for node_id, ahead_ms in check.clocks.items()}
+    if not check.clocks and check.clock is not None:
+        offsets["this host"] = check.clock.ahead_ms
+    wrong = {name: ahead_ms for name, ahead_ms in offsets.items() if abs(ahead_ms) > CLOCK_MS}
+    for name, ahead_ms in wrong.items():
+        level = fault if abs(ahead_ms) > CLOCK_BAD_MS else warning
+        side = "ahead of" if ahead_ms > 0 else "behind"
+        yield level(
+            "clocks",
+            f"the clock of {name} is {abs(ahead_ms) / 1000:.1f} s {side} the leader's",
+            "synchronize both with the same NTP servers (chrony, systemd-timesyncd)",
+        )
+    if offsets and not wrong:
+        yield ok("clocks", f"within {max(map(abs, offsets.values())) / 1000:.2f} s of the leader's")

@@ -1,0 +1,142 @@
+"""Asks a daemon, and the managers of its swarm, for the facts for `swarm.py`. Takes a few seconds at most, also without
+any response."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from api.client.unixhttp import UnixConnection
+from api.errors import ShoalError, Unavailable
+from api.server.routers.recovery import Losses
+from api.types.debug import NodeCheck
+from api.types.overview import Problem
+from api.types.swarm_views import NodeView
+from api.types.system import RemoteManager, SystemInfo
+from cli.host.doctor.swarm import Reached, SwarmFacts
+from manager.cluster.logfiles import logs_set_aside
+
+RESPONSE_S = 4.0
+"""The managers themselves wait longer for a majority; by then the lack of a majority is clear."""
+CONNECT_S = 2.0
+LAG_S = 1.0
+"""A node with networks outdated for this time is behind."""
+T = TypeVar("T")
+
+
+class DaemonClient:
+    """A daemon by its unix socket."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    async def get(self, path: str, kind: type[T]) -> T:
+        """Raises Unavailable, also with the daemon's refusal."""
+        return await asyncio.to_thread(self._request, "GET", path, kind, RESPONSE_S)
+
+    async def post(self, path: str, kind: type[T], timeout_s: float) -> T:
+        """Raises as `get`."""
+        return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
+
+    def _request(self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
+        with closing(UnixConnection(self._path, timeout_s)) as connection:
+            try:
+                connection.request(method, path)
+                response = connection.getresponse()
+                body = response.read()
+            except TimeoutError:
+                raise Unavailable(f"no response within {timeout_s:.0f} s") from None
+            except OSError as error:
+                raise Unavailable(error.strerror or str(error)) from None
+        if response.status != 200:
+            raise Unavailable(_message(body))
+        return msgspec.json.decode(body, type=kind)
+
+
+def _message(body: bytes) -> str:
+    with suppress(msgspec.DecodeError, AttributeError):
+        return str(msgspec.json.decode(body).get("message", ""))
+    return body.decode(errors="replace")
+
+
+async def info(client: DaemonClient) -> SystemInfo:
+    """Raises Unavailable when no daemon answers."""
+    return await client.get("/v1.44/info", SystemInfo)
+
+
+async def losses(client: DaemonClient) -> Losses | None:
+    """The engine's losses; None for a daemon without such a response."""
+    with suppress(Unavailable):
+        return await client.get("/debug/losses", Losses)
+    return None
+
+
+async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
+    """All questions at once: silent hosts take no more time than the slowest."""
+    swarm, root = about.swarm, Path(about.docker_root_dir)
+    async with asyncio.TaskGroup() as group:
+        reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
+        check = group.create_task(_check(client))
+        asking = group.create_task(_ask_managers(client)) if swarm.control_available else None
+    nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
+    return SwarmFacts(
+        swarm=swarm,
+        reached=[each.result() for each in reached],
+        check=check.result(),
+        nodes=nodes,
+        problems=problems,
+        refused=refused,
+        logs_set_aside=[str(path) for directory in (root, root / "swarm") for path in logs_set_aside(directory)],
+    )
+
+
+async def encrypted(client: DaemonClient) -> bool:
+    """Whether this host knows any encrypted network."""
+    with suppress(Unavailable):
+        networks: Sequence[Mapping[str, Any]] = await client.get("/v1.44/networks", list[dict[str, Any]])
+        return any("encrypted" in (each.get("Options") or {}) for each in networks)
+    return False
+
+
+async def _reach(peer: RemoteManager) -> Reached:
+    host, _, port = peer.addr.rpartition(":")
+    began = time.monotonic()
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+    except (OSError, ValueError) as error:
+        why = f"no response within {CONNECT_S:.0f} s" if isinstance(error, TimeoutError) else str(error)
+        return Reached(peer.node_id, peer.addr, None, why)
+    took_s = time.monotonic() - began
+    writer.close()
+    with suppress(OSError):
+        await writer.wait_closed()
+    return Reached(peer.node_id, peer.addr, took_s)
+
+
+async def _check(client: DaemonClient) -> NodeCheck | None:
+    """None from a daemon of an older release."""
+    with suppress(Unavailable):
+        found = await client.get("/debug/node", NodeCheck)
+        if found.network_lag:
+            await asyncio.sleep(LAG_S)
+            found = await client.get("/debug/node", NodeCheck)
+        return found
+    return None
+
+
+async def _ask_managers(client: DaemonClient) -> tuple[list[NodeView], list[Problem] | None, str]:
+    """Nodes and problems; or the reason for a missing answer."""
+    try:
+        nodes = await client.get("/v1.44/nodes", list[NodeView])
+    except ShoalError as error:
+        return [], None, error.message
+    with suppress(Unavailable):
+        return nodes, await client.get("/swarm/troubles", list[Problem]), ""
+    return nodes, None, ""  # a daemon of an older release

@@ -1,0 +1,114 @@
+"""Gives names to anonymous volumes and to those of an image's `VOLUME`. Compose passes them on to the next container,
+while a swarm gives each task new ones."""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.client.remote import Remote
+from api.errors import NotFound, ShoalError
+from api.types.swarm import Mount, ServiceSpec, VolumeOptions
+from cli.swarm.deploy import images
+from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data
+from cli.swarm.deploy.service import with_data
+from cli.swarm.deploy.swarm import Deployed, replicas_of, tasks_of
+
+
+def keep(remote: Remote, service: StackService, current: Deployed | None) -> Iterator[str]:
+    """Changes the service's spec, whose image must be pinned. Yields notes for the user."""
+    spec = service.spec
+    if spec.mode.is_job:
+        return
+    declared = {_path(each.target): each for each in _mounts(spec)}
+    named = {_path(each.target): each.source for each in _mounts(current.spec) if _is_kept(each)} if current else {}
+    in_use = _in_use(remote, current) if current is not None else {}
+    paths = {*named, *(in_use or ())}
+    if current is None or _may_differ(current.spec, spec):
+        try:
+            paths = set(map(_path, images.volumes_of(remote, spec)))
+        except ShoalError as error:
+            yield f"{spec.name}: cannot read the VOLUME paths of its image, so updates may empty them: {error.message}"
+    anonymous = {path for path, each in declared.items() if each.type == "volume" and not each.source}
+    paths = {path for path in paths - declared.keys() if holds_data(path) and path not in ("/tmp", "/var/tmp")}
+    single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
+    kept = {}
+    for path in sorted(paths | anonymous):
+        if path in named:
+            kept[path] = named[path]
+        elif single and in_use is not None:
+            kept[path] = in_use.get(path) or _name(spec.name, path)
+            yield f"{spec.name}: keeps {path} in a volume, and stays on its node. A tmpfs mount there avoids that"
+        else:
+            yield f"{spec.name}: each new task starts with an empty {path}. Mount a named volume there to keep its data"
+    if kept:
+        mounts = declared | {
+            path: _mount(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
+            for path, source in kept.items()
+        }
+        task = spec.task_template
+        container = replace(task.container_spec, mounts=list(mounts.values()))
+        service.spec = replace(spec, task_template=replace(task, container_spec=container))
+        service.spec = with_data(service)
+
+
+def _in_use(remote: Remote, current: Deployed) -> dict[str, str] | None:
+    """The anonymous volumes of the newest task that has run, by path. None if its node does not respond."""
+    tasks = [
+        task for task in tasks_of(remote, current.id) if task["Status"].get("ContainerStatus", {}).get("ContainerID")
+    ]
+    running = [task for task in tasks if task["Status"]["State"] == "running"]
+    ended = [task for task in tasks if task["Status"]["State"] in ("shutdown", "failed", "complete")]
+    for task in (running or ended)[-1:]:
+        try:
+            mounts = remote.get(f"/containers/task/{task['ID']}/json")["Mounts"]
+        except NotFound:
+            return {}
+        except ShoalError:
+            return None
+        named = {
+            _path(each["Target"]) for each in task["Spec"]["ContainerSpec"].get("Mounts", ()) if each.get("Source")
+        }
+        found = {_path(each["Destination"]): each["Name"] for each in mounts if each["Type"] == "volume"}
+        return {path: name for path, name in found.items() if path not in named}
+    return {}
+
+
+def _path(target: str) -> str:
+    return posixpath.normpath(posixpath.join("/", target))
+
+
+def _mounts(spec: ServiceSpec) -> list[Mount]:
+    return spec.task_template.container_spec.mounts
+
+
+def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
+    """Whether the image's paths have to be read again. An unchanged service needs no registry."""
+    targets = {each.target for each in _mounts(spec)}
+    unmounted = any(each.target not in targets and not _is_kept(each) for each in _mounts(before))
+    return unmounted or _image(before) != _image(spec)
+
+
+def _image(spec: ServiceSpec) -> tuple[str, str]:
+    container = spec.task_template.container_spec
+    return container.image, container.labels.get(IMAGE_ID, "")
+
+
+def _is_kept(mount: Mount) -> bool:
+    return mount.volume_options is not None and ANONYMOUS in mount.volume_options.labels
+
+
+def _name(service: str, path: str) -> str:
+    """Each replica has its own."""
+    word, digest = re.sub(r"[^A-Za-z0-9]+", "-", path).strip("-")[-40:], hashlib.sha256(path.encode()).hexdigest()[:6]
+    return f"{service}_{word}-{digest}-{{{{.Task.Slot}}}}"
+
+
+def _mount(mount: Mount, source: str, stack: str) -> Mount:
+    options = mount.volume_options or VolumeOptions()
+    labels = options.labels | {STACK: stack, ANONYMOUS: mount.target}
+    return replace(mount, type="volume", source=source, volume_options=replace(options, labels=labels))

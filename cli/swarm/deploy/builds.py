@@ -1,0 +1,56 @@
+"""Builds a project's images under names that only this deployment knows.
+
+Another build can take an image's own name at any time. So the IDs are read from private names, and a dry run uses no
+others: a later update of a service would roll out what its name stands for.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import quote
+
+from api.client.remote import Remote
+from api.errors import ShoalError
+from cli.swarm.deploy.compose import Project
+from cli.swarm.deploy.images import local_image
+from cli.swarm.deploy.model import tagged
+
+REPOSITORY: Final = "shoal-build"
+
+
+@contextlib.contextmanager
+def built(
+    remote: Remote, project: Project, stack: str, services: Mapping[str, Any], *, pull: bool, dry_run: bool
+) -> Iterator[dict[str, str]]:
+    """`services`: as in the file. Yields the private name for each image's name with its tag. Raises
+    InvalidArgument if a build fails."""
+    token, private, changes = secrets.token_hex(6), dict[str, str](), {}
+    for name, service in services.items():
+        if service.get("build") is None:
+            continue
+        image = tagged(service.get("image") or f"{stack}-{name}")
+        own = private.setdefault(image, f"{REPOSITORY}:{token}-{len(private)}")
+        if dry_run:
+            changes[name] = f"{{image: {json.dumps(own)}, build: {{tags: !reset [], cache_to: !reset []}}}}"
+        else:
+            changes[name] = json.dumps({"build": {"tags": [own]}})
+    try:
+        if changes:
+            remote.disconnect()  # a build may outlast an idle connection
+            project.build(changes, pull=pull)
+        yield private
+    finally:
+        for name in private.values():
+            with contextlib.suppress(ShoalError):
+                _remove(remote, name)
+
+
+def _remove(remote: Remote, name: str) -> None:
+    """An image goes with its last name, so that stays while a service or its rollback needs the image."""
+    image = local_image(remote, name)
+    if image is not None and (len(image["RepoTags"]) > 1 or image["Id"].encode() not in remote.raw("GET", "/services")):
+        remote.call("DELETE", f"/images/{quote(name, safe=':')}", noprune=True)

@@ -1,0 +1,133 @@
+"""Runs `docker compose`, which parses the file and builds the images, and reads the project's files."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final
+
+from api.client.remote import docker_program
+from api.errors import InvalidArgument, NotFound
+
+FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+SECRET_BYTES: Final = 500 * 1024
+"""The data of a secret is smaller than this."""
+READ_BYTES_MAX: Final = 1000 * 1024
+
+
+class Project:
+    """A Compose project on this machine."""
+
+    def __init__(
+        self,
+        name: str,
+        environment: Mapping[str, str],
+        *,
+        files: Sequence[str] = (),
+        env_files: Sequence[str] = (),
+        profiles: Sequence[str] = (),
+    ) -> None:
+        if "-" in files:
+            raise InvalidArgument("cannot read the Compose file from standard input: give the path of a file")
+        self._environment = environment
+        self._files = [os.path.abspath(file) for file in files]
+        self._command = [docker_program(), "compose", f"--project-name={name}"]
+        self._command += [f"--file={file}" for file in self._files]
+        self._command += [f"--env-file={os.path.abspath(file)}" for file in env_files]
+        self._command += [f"--profile={profile}" for profile in profiles]
+
+    def config(self) -> dict[str, Any]:
+        """The merged and interpolated file. Raises InvalidArgument with Compose's message, or NotFound."""
+        done = self._run("config", "--format=json")
+        if done.returncode and self._run("version", options=False).returncode:
+            raise NotFound(
+                "cannot read the Compose file: the docker CLI has no compose plugin. Install Docker Compose 2 or later "
+                "(Debian 13: apt install docker-compose docker-buildx)"
+            )
+        if done.returncode:
+            raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")
+        sys.stderr.write(done.stderr)  # warnings, such as for a variable that is not set
+        return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
+
+    def build(self, changes: Mapping[str, str], *, pull: bool) -> None:
+        """`changes`: by service, YAML that overrides its keys. Compose's output goes to the user. Raises
+        InvalidArgument."""
+        merged = self._run("config")  # the files that Compose finds by itself cannot be combined with --file
+        if merged.returncode:
+            raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
+        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
+            override.write("services:\n" + "".join(f"  {json.dumps(name)}: {each}\n" for name, each in changes.items()))
+            override.flush()
+            command = [word for word in self._command if not word.startswith("--file=")]
+            command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
+            command += ["build", *["--pull"] * pull]
+            if subprocess.run(command, env=self._environment, input=merged.stdout.encode(), check=False).returncode:
+                raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
+
+    def _run(
+        self, *arguments: str, options: bool = True, directory: Path | None = None
+    ) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [*(self._command if options else self._command[:2]), *arguments],
+            env=self._environment,
+            cwd=directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+        )
+
+    @cached_property
+    def directory(self) -> Path:
+        """As Compose finds it: that of the first file."""
+        if first := next(iter(self._files), self._environment.get("COMPOSE_FILE", "").split(os.pathsep)[0]):
+            return Path(os.path.abspath(first)).parent
+        here = Path.cwd()
+        return next((up for up in (here, *here.parents) if any((up / name).exists() for name in FILE_NAMES)), here)
+
+    def read(self, path: str) -> bytes:
+        try:
+            with open(self.directory / path, "rb") as file:
+                data = file.read(READ_BYTES_MAX)
+        except OSError as error:
+            raise InvalidArgument(f"cannot read {path}: {error.strerror}") from None
+        if len(data) == READ_BYTES_MAX:
+            raise InvalidArgument(f"cannot deploy {path}: it is too large for a config. COPY it into the image")
+        return data
+
+    def file_mode(self, path: str) -> int | None:
+        try:
+            found = os.stat(path)
+        except OSError:
+            return None
+        return found.st_mode if stat.S_ISREG(found.st_mode) and 0 < found.st_size < SECRET_BYTES else None
+
+    def variable(self, name: str) -> str | None:
+        """From the environment or, with Compose 2.29 and later, from the `.env` file."""
+        if name in self._environment:
+            return self._environment[name]
+        lines = (line.partition("=") for line in self._run("config", "--environment").stdout.splitlines())
+        return next((value for key, _, value in lines if key == name), None)
+
+    def is_project_path(self, source: str) -> bool:
+        """Whether the path is in the project's directory, or the file gives it relative to that or to `~`."""
+        path = Path(os.path.realpath(source))
+        inside = self.directory != Path("/") and path.is_relative_to(os.path.realpath(self.directory))
+        return inside or path in self._relative_sources
+
+    @cached_property
+    def _relative_sources(self) -> set[Path]:
+        done = self._run("config", "--format=json", "--no-path-resolution", directory=self.directory)
+        services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
+        mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
+        sources = [mount["source"] for mount in mounts if mount.get("type") == "bind"]
+        relative = [os.path.expanduser(each) for each in sources if not each.startswith("/")]
+        return {Path(os.path.realpath(self.directory / each)) for each in relative}

@@ -1,0 +1,150 @@
+"""A service's keys that describe its containers, as a ContainerSpec and `shoal.run.*` labels. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from api.types.swarm import (
+    AppArmorOptions,
+    ContainerSpec,
+    DNSConfig,
+    HealthCheck,
+    Privileges,
+    SeccompOptions,
+    Ulimit,
+)
+from api.wire import runoptions
+from cli.swarm.deploy.document import Section
+from cli.swarm.deploy.model import Client
+
+_NOT_A_PLACEHOLDER: Final = re.compile(r"\{\{(?![^{}]*\.(?:Service|Node|Task)\.)")
+
+
+def container_spec(service: Section, client: Client) -> tuple[ContainerSpec, dict[str, str]]:
+    """Without image, labels, mounts, secrets and configs. Also returns labels for the service."""
+    privileges, security = _security(service, client)
+    dns = DNSConfig(
+        nameservers=service.texts("dns"), search=service.texts("dns_search"), options=service.texts("dns_opt")
+    )
+    entrypoint, command = service.texts("entrypoint"), service.texts("command")
+    if "entrypoint" in service and not any(entrypoint):  # a spec cannot clear the entrypoint, but can replace it
+        entrypoint, command = command, []
+        if not entrypoint:
+            service.refuse("entrypoint", "an empty entrypoint needs a command")
+    spec = ContainerSpec(
+        command=entrypoint,
+        args=command,
+        hostname=".".join(filter(None, (service.text("hostname"), service.text("domainname")))),
+        env=[f"{name}={_literal(value)}" for name, value in sorted(service.pairs("environment").items())],
+        dir=service.text("working_dir"),
+        user=service.text("user"),
+        groups=service.texts("group_add"),
+        tty=service.flag("tty"),
+        open_stdin=service.flag("stdin_open"),
+        read_only=service.flag("read_only"),
+        stop_signal=service.text("stop_signal"),
+        stop_grace_period=service.duration("stop_grace_period"),
+        healthcheck=_healthcheck(service.section("healthcheck")),
+        hosts=sorted(map(_host_line, service.texts("extra_hosts"))),
+        dns_config=dns if dns != DNSConfig() else None,
+        privileges=privileges if privileges != Privileges() else None,
+        init=service.flag("init") if "init" in service else None,
+        sysctls=service.pairs("sysctls"),
+        capability_add=service.texts("cap_add"),
+        capability_drop=service.texts("cap_drop"),
+        ulimits=[_ulimit(name, value) for name, value in sorted(service.get("ulimits", {}).items())],
+        oom_score_adj=service.integer("oom_score_adj"),
+    )
+    if "domainname" in service and "hostname" not in service:
+        service.refuse("domainname", "it needs a hostname")
+    return spec, _run_labels(service, security)
+
+
+def _literal(value: str) -> str:
+    """A swarm expands `{{.Task.Slot}}` and the like. Other braces are the application's own, and are escaped."""
+    return _NOT_A_PLACEHOLDER.sub('{{"{{"}}', value)
+
+
+def _healthcheck(check: Section) -> HealthCheck | None:
+    if not check:
+        return None
+    test = check.texts("test")
+    return HealthCheck(
+        test=["NONE"] if check.flag("disable") else test,
+        interval=check.duration("interval") or 0,
+        timeout=check.duration("timeout") or 0,
+        retries=check.integer("retries"),
+        start_period=check.duration("start_period") or 0,
+        start_interval=check.duration("start_interval") or 0,
+    )
+
+
+def _host_line(entry: str) -> str:
+    name, _, address = entry.partition("=" if "=" in entry else ":")
+    return f"{address.strip('[]')} {name}"
+
+
+def _ulimit(name: str, value: int | dict[str, int]) -> Ulimit:
+    if isinstance(value, dict):
+        return Ulimit(name=name, soft=value.get("soft", 0), hard=value.get("hard", 0))
+    return Ulimit(name=name, soft=value, hard=value)
+
+
+def _security(service: Section, client: Client) -> tuple[Privileges, list[str]]:
+    """Also returns the options that a spec has no field for."""
+    no_new_privileges, seccomp, app_armor, others = False, None, None, []
+    for option in service.texts("security_opt"):
+        name, _, value = option.partition("=" if "=" in option else ":")
+        if name == "no-new-privileges":
+            no_new_privileges = value != "false"
+        elif (name, value) == ("seccomp", "unconfined"):
+            seccomp = SeccompOptions(mode="unconfined")
+        elif name == "seccomp":
+            seccomp = SeccompOptions(mode="custom", profile=client.read(value))
+        elif (name, value) == ("apparmor", "unconfined"):
+            app_armor = AppArmorOptions(mode="disabled")
+        else:
+            others.append(f"{name}={value}" if value else name)
+    return Privileges(no_new_privileges=no_new_privileges, seccomp=seccomp, app_armor=app_armor), others
+
+
+def _run_labels(service: Section, security: list[str]) -> dict[str, str]:
+    options = {
+        "privileged": "true" * service.flag("privileged"),
+        "devices": ",".join([*map(_device, service.get("devices", [])), *_gpus(service)]),
+        "device-cgroup-rules": ",".join(service.texts("device_cgroup_rules")),
+        "security-opt": ",".join(security),
+        "memory-swap": str(service.size("memswap_limit") or ""),
+        "cgroup-parent": service.text("cgroup_parent"),
+    }
+    for key in ("pid", "ipc"):
+        if (mode := service.text(key)) == "host":
+            options[key] = mode
+        elif mode not in ("", "private"):
+            service.refuse(key, "a task can share this namespace only with its host")
+    return {runoptions.PREFIX + name: value for name, value in options.items() if value}
+
+
+def _device(device: str | dict[str, str]) -> str:
+    if isinstance(device, str):
+        return device
+    if not device["source"].startswith("/"):  # a CDI name
+        return device["source"]
+    return ":".join(filter(None, (device["source"], device.get("target"), device.get("permissions"))))
+
+
+def _gpus(service: Section) -> list[str]:
+    """Device requests as CDI names."""
+    reservations = service.section("deploy").section("resources").section("reservations")
+    names = []
+    for request in [*service.sections("gpus"), *reservations.sections("devices")]:
+        driver, ids, count = request.text("driver"), request.texts("device_ids"), request.integer("count", -1)
+        capabilities = request.texts("capabilities") or ["gpu"]
+        if driver == "cdi":
+            names += ids
+        elif driver == "nvidia" or (not driver and "gpu" in capabilities):
+            names += [f"nvidia.com/gpu={each}" for each in ids or range(count) or ["all"]]
+        else:
+            request.refuse("driver", "only GPUs of the drivers nvidia and cdi can be requested")
+    return names

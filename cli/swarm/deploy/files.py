@@ -1,0 +1,85 @@
+"""Secrets and configs. Their data cannot change, so each name ends with a version made from the data. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+from api.types.secret import DependencySpec, Kind
+from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
+from cli.swarm.deploy.document import Section
+from cli.swarm.deploy.model import SOURCE, STACK, Client, File
+
+VERSION_DIGITS: Final = 12
+NAME_MAX: Final = 64
+
+
+class Files:
+    """Those of one stack. Only what a service uses is read."""
+
+    def __init__(self, stack: str, document: Section, client: Client) -> None:
+        self._stack, self._client = stack, client
+        self._declared = {"secret": document.get("secrets", {}), "config": document.get("configs", {})}
+        self._document = document
+        self.used: dict[tuple[Kind, str], File] = {}
+
+    def of_service(self, service: Section) -> tuple[list[SecretReference], list[ConfigReference]]:
+        secrets = [
+            SecretReference(secret_name=self._name("secret", each), file=_target(each, "/run/secrets/"))
+            for each in service.sections("secrets")
+        ]
+        configs = [
+            ConfigReference(config_name=self._name("config", each), file=_target(each, "/"))
+            for each in service.sections("configs")
+        ]
+        return secrets, configs
+
+    def of_path(self, kind: Kind, path: str) -> str:
+        """The name of a secret or config with the content of a project's file."""
+        if (kind, path) not in self.used:
+            name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
+            self.used[kind, path] = self._versioned(kind, name, self._client.read(path), {}, "")
+        return self.used[kind, path].spec.name
+
+    def _name(self, kind: Kind, reference: Section) -> str:
+        key = reference.text("source")
+        if (kind, key) not in self.used:
+            if key not in self._declared[kind]:
+                raise reference.invalid("source", f"the file declares no {kind} {key}")
+            self.used[kind, key] = self._file(kind, key, self._document.section_of(f"{kind}s", key))
+        return self.used[kind, key].spec.name
+
+    def _file(self, kind: Kind, key: str, declared: Section) -> File:
+        name = declared.text("name", key)
+        if declared.get("external"):
+            return File(kind, DependencySpec(name=name), external=True)
+        content, variable = declared.get("content"), declared.text("environment")
+        if content is None and variable and (content := self._client.variable(variable)) is None:
+            raise declared.invalid("environment", f"the variable {variable} is not set: export it")
+        data = self._client.read(declared.text("file")) if content is None else content.encode(errors="surrogateescape")
+        if not data:
+            raise declared.invalid("", f"it is empty, and a swarm stores no empty {kind}")
+        return self._versioned(kind, name, data, declared.pairs("labels"), declared.text("template_driver"))
+
+    def _versioned(self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str) -> File:
+        digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + data).digest()
+        if kind == "secret":  # names appear in logs and events: a fast hash would let readers guess a password
+            digest = hashlib.scrypt(digest, salt=self._client.salt, n=1 << 14, r=8, p=1)
+        spec = DependencySpec(
+            name=f"{name[: NAME_MAX - VERSION_DIGITS - 1]}-{digest.hex()[:VERSION_DIGITS]}",
+            labels=labels | {STACK: self._stack, SOURCE: name},
+            data=data,
+            templating=Driver(name=templating) if templating else None,
+        )
+        return File(kind, spec)
+
+
+def _target(reference: Section, directory: str) -> FileTarget:
+    name = reference.text("target") or reference.text("source")
+    return FileTarget(
+        name=name if name.startswith("/") else directory + name,
+        uid=reference.text("uid", "0"),
+        gid=reference.text("gid", "0"),
+        mode=reference.mode("mode", 0o444),
+    )

@@ -1,0 +1,88 @@
+"""Chooses the exact image of each service, so that all its tasks run the same one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from urllib.parse import quote
+
+from msgspec.structs import replace
+
+from api.client.remote import Remote
+from api.errors import InvalidArgument, NotFound, ShoalError
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
+from cli.swarm.deploy.swarm import Deployed, Json
+from cli.swarm.logins import auth_header
+
+
+def pin(
+    remote: Remote, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
+) -> str:
+    """Change the service's spec. Returns a warning, or "". `builds`: from `builds.built`.
+
+    An image that was built or loaded on the manager is identified by its ID. A tag of a registry keeps the digest that
+    the service has, so that deploying an application does not upgrade its database, unless `pull` asks for that.
+    """
+    name = service.spec.labels[IMAGE]
+    if "@" in name:
+        return ""
+    local = local_image(remote, builds.get(tagged(name), name))
+    if service.build and local is None:
+        raise InvalidArgument(
+            f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
+        )
+    digest = _digest_of(local, name) if local is not None else ""
+    if local is not None and (service.build or not digest):
+        _set(service, name, {IMAGE_ID: local["Id"]})
+        return ""
+    pull = pull or service.pull
+    known = _pinned(current.spec, name) if current is not None else ""
+    known = known or (digest and f"{name}@{digest}")
+    if known and not pull:
+        _set(service, known)
+        return ""
+    try:
+        found = remote.call("GET", f"/distribution/{quote(name, safe='/:')}/json", headers=auth_header(name))
+    except ShoalError as error:
+        if pull:
+            raise InvalidArgument(f"cannot look up {name} for {service.spec.name}: {error.message}") from None
+        return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
+    _set(service, f"{name}@{found['Descriptor']['digest']}")
+    return ""
+
+
+def volumes_of(remote: Remote, spec: ServiceSpec) -> list[str]:
+    """The paths of the pinned image's `VOLUME` instructions. Raises ShoalError."""
+    container = spec.task_template.container_spec
+    if (local := local_image(remote, container.labels.get(IMAGE_ID, container.image))) is not None:
+        return list(local["Config"].get("Volumes") or ())
+    path = f"/distribution/{quote(container.image, safe='/:@')}/volumes"
+    return list(remote.call("GET", path, headers=auth_header(spec.labels[IMAGE]))["Volumes"])
+
+
+def local_image(remote: Remote, name: str) -> Json | None:
+    try:
+        return dict(remote.get(f"/images/{quote(name, safe='/:')}/json"))
+    except NotFound:
+        return None
+
+
+def _digest_of(image: Json, name: str) -> str:
+    """The digest by which the image was pulled from, or pushed to, the repository of `name`."""
+    repository = name.rpartition(":")[0] if ":" in name.rpartition("/")[2] else name
+    repository = repository.removeprefix("docker.io/").removeprefix("library/")
+    pairs = (each.partition("@") for each in image.get("RepoDigests") or [])
+    return next((digest for found, _, digest in pairs if found == repository), "")
+
+
+def _pinned(spec: ServiceSpec, name: str) -> str:
+    container = spec.task_template.container_spec
+    repository = container.image.partition("@")[0]
+    same = repository in (name, f"{name}:latest") and IMAGE_ID not in container.labels
+    return container.image if same and "@" in container.image else ""
+
+
+def _set(service: StackService, image: str, labels: dict[str, str] | None = None) -> None:
+    task = service.spec.task_template
+    container = replace(task.container_spec, image=image, labels=task.container_spec.labels | (labels or {}))
+    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))

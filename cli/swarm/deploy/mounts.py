@@ -1,0 +1,134 @@
+"""A service's `volumes`, `tmpfs` and `shm_size` as mounts, secrets and configs. Pure."""
+
+from __future__ import annotations
+
+from api.types.swarm import (
+    BindOptions,
+    ConfigReference,
+    Driver,
+    FileTarget,
+    Mount,
+    SecretReference,
+    TmpfsOptions,
+    VolumeOptions,
+)
+from base.text import size
+from cli.swarm.deploy.document import Section
+from cli.swarm.deploy.files import Files
+from cli.swarm.deploy.model import STACK, Client, holds_data
+
+
+class Mounts:
+    """Those of one service."""
+
+    def __init__(self, stack: str, document: Section, service: Section, files: Files, client: Client) -> None:
+        self._stack, self._document, self._files, self._client = stack, document, files, client
+        self.mounts: list[Mount] = []
+        self.secrets: list[SecretReference] = []
+        self.configs: list[ConfigReference] = []
+        self.needs_project = False
+        self.directories: list[str] = []
+        kinds = {"volume": self._volume, "bind": self._bind, "tmpfs": self._tmpfs}
+        for entry in service.sections("volumes"):
+            entry.get("consistency")  # has an effect on macOS only
+            mount = Mount(
+                type=entry.text("type"),
+                source=entry.text("source"),
+                target=entry.text("target"),
+                read_only=entry.flag("read_only"),
+            )
+            if mount.type in kinds:
+                kinds[mount.type](entry, mount)
+            else:
+                entry.refuse("type", f"services have no mounts of type {mount.type}")
+        self.mounts += [_short_tmpfs(service, text) for text in service.texts("tmpfs")]
+        if shm := service.size("shm_size"):
+            self.mounts.append(Mount(type="tmpfs", target="/dev/shm", tmpfs_options=TmpfsOptions(size_bytes=shm)))
+
+    def _volume(self, entry: Section, mount: Mount) -> None:
+        options = entry.section("volume")
+        name, labels, driver = "", options.pairs("labels"), None
+        if mount.source:
+            declared = self._document.section_of("volumes", mount.source)
+            name = declared.text("name", mount.source)
+            if not declared.get("external"):
+                labels |= declared.pairs("labels") | {STACK: self._stack}
+            if "driver" in declared or "driver_opts" in declared:
+                driver = Driver(name=declared.text("driver", "local"), options=declared.pairs("driver_opts"))
+                device = driver.options.get("device", "")
+                if "bind" in driver.options.get("o", "").split(",") and not self._use_path(entry, device, mount):
+                    return
+        settings = VolumeOptions(
+            no_copy=options.flag("nocopy"), subpath=options.text("subpath"), labels=labels, driver_config=driver
+        )
+        self.mounts.append(Mount(source=name, target=mount.target, read_only=mount.read_only, volume_options=settings))
+
+    def _bind(self, entry: Section, mount: Mount) -> None:
+        options = entry.section("bind")
+        if "selinux" in options:
+            options.note("selinux", "has no effect, because Shoal does not label files for SELinux")
+        recursive = options.text("recursive")
+        settings = BindOptions(
+            propagation=options.text("propagation"),
+            create_mountpoint=options.flag("create_host_path", "bind" in entry),
+            non_recursive=recursive == "disabled",
+            read_only_non_recursive=recursive == "writable",
+            read_only_force_recursive=recursive == "readonly",
+        )
+        copied = mount.read_only and self._client.is_project_path(mount.source)
+        if copied and (mode := self._client.file_mode(mount.source)) is not None:
+            self._copy(mount, mode)
+            return
+        if not self._use_path(entry, mount.source, mount):
+            return
+        self.mounts.append(
+            Mount(
+                type="bind", source=mount.source, target=mount.target, read_only=mount.read_only, bind_options=settings
+            )
+        )
+
+    def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
+        """Records what a path of a host means for the placement. Returns False if it is refused."""
+        if not self._client.is_project_path(path):
+            self.directories += [path] if holds_data(path) and not mount.read_only else []
+        elif self._client.is_manager:
+            self.needs_project = True
+        else:
+            entry.refuse(
+                "source",
+                f"{path} is on this machine, not on the swarm's nodes. COPY it into the image, "
+                "use a named volume, or mount single files with :ro",
+            )
+            return False
+        return True
+
+    def _copy(self, mount: Mount, mode: int) -> None:
+        """A file that not all users may read becomes a secret, whose data the API never shows."""
+        target = FileTarget(name=mount.target, uid="0", gid="0", mode=0o555 if mode & 0o100 else 0o444)
+        if mode & 0o004:
+            self.configs.append(ConfigReference(config_name=self._files.of_path("config", mount.source), file=target))
+        else:
+            self.secrets.append(SecretReference(secret_name=self._files.of_path("secret", mount.source), file=target))
+
+    def _tmpfs(self, entry: Section, mount: Mount) -> None:
+        options = entry.section("tmpfs")
+        settings = TmpfsOptions(size_bytes=options.size("size"), mode=options.mode("mode", 0))
+        self.mounts.append(Mount(type="tmpfs", target=mount.target, read_only=mount.read_only, tmpfs_options=settings))
+
+
+def _short_tmpfs(service: Section, text: str) -> Mount:
+    """`/run:size=1m,mode=755,exec`."""
+    target, _, rest = text.partition(":")
+    size_bytes, mode, flags, words = 0, 0, [], rest.split(",")
+    for word in words:
+        name, _, value = word.partition("=")
+        if name == "size" and (found := size(value)) is not None:
+            size_bytes = found
+        elif name == "mode" and value and set(value) <= set("01234567"):
+            mode = int(value, 8)
+        elif word in ("exec", "noexec"):
+            flags.append([word])
+        elif word not in ("", "rw", "ro", "nosuid", "nodev"):  # the last two are defaults
+            service.refuse("tmpfs", f"a service's tmpfs has no option {word}")
+    options = TmpfsOptions(size_bytes=size_bytes, mode=mode, options=flags)
+    return Mount(type="tmpfs", target=target, read_only="ro" in words, tmpfs_options=options)

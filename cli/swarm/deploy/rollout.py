@@ -1,0 +1,209 @@
+"""Creates and updates the services of a stack, each once its dependencies are ready, and follows their tasks."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.client.remote import Remote
+from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.types.servicestatus import ServiceReport
+from api.types.swarm import MONITOR_NS, ServiceSpec
+from api.wire.stdcopy import Deframer
+from base.clock import NS
+from cli.swarm.deploy.changes import Changes
+from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService
+from cli.swarm.deploy.progress import Phase, Progress, judge, reason
+from cli.swarm.deploy.swarm import Json, deployed, tasks_of
+from cli.swarm.logins import auth_header
+
+POLL_S: Final = 0.1
+POLL_MAX_S: Final = 1.0
+UNSCHEDULABLE_S: Final = 20.0
+UNAVAILABLE_S: Final = 30.0
+"""For an election, or a restart of the manager."""
+LOG_LINES: Final = 20
+TRIES: Final = 5
+
+
+class _Watch(msgspec.Struct):
+    """A service that has been submitted."""
+
+    id: str
+    template: Json
+    iteration: Json | None
+    old: frozenset[str]
+    sent: bool
+    monitor_s: float
+    progress: Progress = Progress(Phase.WORKING, "")
+    since: float = 0.0
+    """When the phase or the running tasks last changed."""
+    finished: bool = False
+
+
+class Rollout:
+    def __init__(self, remote: Remote, changes: Changes, say: Callable[[str], None], *, send_logins: bool) -> None:
+        self._remote, self._changes, self._say, self._send_logins = remote, changes, say, send_logins
+        self._waiting = list(changes.stack.services)
+        self._watches: dict[str, _Watch] = {}
+        self._width = max(len(each.spec.name) for each in self._waiting)
+
+    def submit_all(self) -> None:
+        """Without waiting. The label `shoal.after` still orders the starts of tasks."""
+        for service in self._waiting:
+            self._submit(service)
+
+    def run(self, timeout_s: float) -> None:
+        """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
+        began = reached = time.monotonic()
+        while True:
+            try:
+                self._step()
+                reached = time.monotonic()
+            except Unavailable:
+                if time.monotonic() - reached > UNAVAILABLE_S:
+                    raise
+            active = [watch for watch in self._watches.values() if not watch.finished]
+            failed = self._in(Phase.FAILED)
+            if failed and not self._in(Phase.ROLLING_BACK):
+                raise self._failure(failed, "failed")
+            if not active and not self._waiting:
+                return
+            elapsed = time.monotonic() - began
+            if elapsed > timeout_s:
+                late = [name for name, watch in self._watches.items() if not watch.finished]
+                raise self._failure(
+                    [*failed, *late], f"is not ready after {timeout_s:g} s, and continues in the background"
+                )
+            time.sleep(min(max(POLL_S, elapsed / 50), POLL_MAX_S))
+
+    def _in(self, *phases: Phase) -> list[str]:
+        return [name for name, watch in self._watches.items() if watch.progress.phase in phases]
+
+    def _step(self) -> None:
+        for name, watch in self._watches.items():
+            if not watch.finished:
+                self._observe(name, watch)
+        for service in list(self._waiting):
+            if self._in(Phase.FAILED, Phase.ROLLING_BACK):
+                return
+            if set(service.after) <= set(self._in(Phase.READY, Phase.DONE)):
+                self._watches[service.spec.name] = watch = self._submit(service)
+                self._waiting.remove(service)
+                self._observe(service.spec.name, watch)
+
+    def _submit(self, service: StackService) -> _Watch:
+        spec = self._changes.spec(service.spec)
+        headers = auth_header(spec.labels[IMAGE]) if self._send_logins else {}
+        current = self._changes.current.get(spec.name)
+        old: frozenset[str] = frozenset()
+        sent = True
+        if current is None:
+            identifier = self._remote.call("POST", "/services/create", spec, headers, localImage=service.build)["ID"]
+        else:
+            identifier = current.id
+            old = frozenset(task["ID"] for task in tasks_of(self._remote, identifier))
+            if (stuck := self._is_stuck(identifier)) and not spec.mode.is_job:
+                task = spec.task_template
+                spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
+            sent = spec.name in self._changes.changed or stuck or (bool(headers) and not spec.mode.is_job)
+            if sent:
+                self._update(identifier, spec, headers, built=service.build)
+        view = self._remote.get(f"/services/{identifier}")
+        if service.build and sent:
+            _check_build(view)
+        monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
+        iteration = view.get("JobStatus", {}).get("JobIteration")
+        return _Watch(identifier, view["Spec"]["TaskTemplate"], iteration, old, sent, monitor / NS)
+
+    def _is_stuck(self, identifier: str) -> bool:
+        """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
+        view = self._remote.get(f"/services/{identifier}")
+        paused = deployed(view).update_state in ("paused", "rollback_paused")
+        iteration = view.get("JobStatus", {}).get("JobIteration")
+        watch = _Watch(identifier, view["Spec"]["TaskTemplate"], iteration, frozenset(), False, 0)
+        phase = self._judge(watch).phase
+        return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
+
+    def _update(self, identifier: str, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> None:
+        """The swarm's loops also write to a service, and so change its version."""
+        for remaining in reversed(range(TRIES)):
+            version = self._remote.get(f"/services/{identifier}")["Version"]["Index"]
+            try:
+                self._remote.call(
+                    "POST", f"/services/{identifier}/update", spec, headers, version=version, localImage=built
+                )
+                return
+            except InvalidArgument as error:
+                if not remaining or "out of sequence" not in error.message:
+                    raise InvalidArgument(f"cannot update service {spec.name}: {error.message}") from None
+
+    def _judge(self, watch: _Watch) -> Progress:
+        content = self._remote.raw("GET", "/swarm/status", service=watch.id)
+        (report,) = msgspec.json.decode(content, type=list[ServiceReport])
+        tasks = [task for task in tasks_of(self._remote, watch.id) if task.get("JobIteration") == watch.iteration]
+        return judge(report, tasks, watch.template, watch.old, sent=watch.sent)
+
+    def _observe(self, name: str, watch: _Watch) -> None:
+        before, progress, now = watch.progress, self._judge(watch), time.monotonic()
+        stuck = progress.phase is Phase.UNSCHEDULABLE
+        if progress.fresh != before.fresh or stuck != (before.phase is Phase.UNSCHEDULABLE):
+            watch.since = now
+        if stuck and now - watch.since > UNSCHEDULABLE_S:
+            progress = replace(progress, phase=Phase.FAILED, text="failed, no node fits")
+        watch.progress = progress
+        monitored = not progress.fresh or now - watch.since >= watch.monitor_s
+        watch.finished = progress.phase is Phase.FAILED or (progress.phase is Phase.DONE and monitored)
+        if progress.text != before.text:
+            self._say(f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}")
+
+    def _failure(self, names: list[str], what: str) -> InvalidArgument:
+        lines = [f"the deployment of {self._changes.stack.name} {what}"]
+        for name in names:
+            progress = self._watches[name].progress
+            lines.append(f"{name}: {progress.text}")
+            if progress.task is not None:
+                lines += [f"  {line}" for line in self._explain(progress.task)]
+        if skipped := [each.spec.name for each in self._waiting if each.spec.name in self._changes.changed]:
+            lines.append(f"not deployed: {', '.join(skipped)}")
+        return InvalidArgument("\n".join(map(printable, lines)))
+
+    def _explain(self, task: Json) -> Iterator[str]:
+        """The task's node may be unreachable: then the reason has to do."""
+        node = ""
+        with contextlib.suppress(ShoalError, KeyError):
+            node = f" on {self._remote.get('/nodes/' + task['NodeID'])['Description']['Hostname']}"
+        yield f"task {task['ID']}{node}: {reason(task)}"
+        if "ContainerStatus" not in task["Status"]:
+            return
+        with contextlib.suppress(ShoalError):
+            state = self._remote.get(f"/containers/task/{task['ID']}/json")["State"]
+            if state.get("OOMKilled"):
+                yield "it exceeded its memory limit"
+            for check in ((state.get("Health") or {}).get("Log") or [])[-1:]:
+                yield f"last health check: exit {check['ExitCode']}: {check['Output'].strip()}"
+        with contextlib.suppress(ShoalError, ValueError):
+            data = self._remote.raw("GET", f"/tasks/{task['ID']}/logs", stdout=1, stderr=1, tail=LOG_LINES)
+            if not task["Spec"]["ContainerSpec"].get("TTY"):
+                data = b"".join(piece for _, piece in Deframer().receive_data(data))
+            yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
+
+
+def _check_build(view: Json) -> None:
+    """A manager of release 0.2.0 pins what the name stands for when the request arrives."""
+    planned = view["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels", {}).get(IMAGE_ID)
+    if planned and (pinned := view.get("PinnedImage", {}).get("ID", planned)) != planned:
+        raise InvalidArgument(
+            f"{view['Spec']['Name']} got the image {pinned} instead of {planned}, because another build has taken its "
+            "name. Deploy again"
+        )
+
+
+def printable(text: str) -> str:
+    """Logs and error messages are users' text, and must not control the terminal."""
+    return "".join(char if char.isprintable() else " " for char in text)

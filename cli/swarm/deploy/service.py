@@ -1,0 +1,303 @@
+"""One service of a Compose file as a service spec. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.genericresource import DiscreteResource, GenericResource
+from api.types.mountsharing import is_persistent, writable_local_volumes
+from api.types.swarm import (
+    Driver,
+    EndpointSpec,
+    GlobalJob,
+    GlobalService,
+    NetworkAttachmentConfig,
+    Placement,
+    PlacementPreference,
+    Platform,
+    PortConfig,
+    ReplicatedJob,
+    ReplicatedService,
+    ResourceRequirements,
+    Resources,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSpec,
+    SpreadOver,
+    TaskSpec,
+    UpdateConfig,
+)
+from api.wire import httplabels, publishing, runoptions
+from base.clock import NS
+from cli.swarm.deploy.container import container_spec
+from cli.swarm.deploy.document import Section
+from cli.swarm.deploy.files import Files
+from cli.swarm.deploy.model import IMAGE, STACK, VOLUMES, Client, StackService
+from cli.swarm.deploy.mounts import Mounts
+
+COMPLETED: Final = "service_completed_successfully"
+_READ_BY_COMPOSE: Final = ("profiles", "env_file", "label_file", "extends", "expose", "attach")
+"""Compose has applied these, or they change nothing in a running service."""
+_WITHOUT_EFFECT: Final = {
+    "develop": "only `docker compose watch` uses it",
+    "external_links": "services on a common network find each other by name",
+    "cpu_shares": "use deploy.resources.reservations.cpus",
+}
+_UNSUPPORTED: Final = {
+    "volumes_from": "mount the same named volume in both services",
+    "mac_address": "each task gets its own address",
+    "post_start": "run the command in the entrypoint",
+    "pre_stop": "handle the stop signal in the entrypoint",
+    "pre_start": f"use a separate service, and depends_on with {COMPLETED}",
+}
+
+
+def translate(stack: str, name: str, document: Section, files: Files, client: Client) -> StackService:
+    services = document.named("services")
+    service = services[name]
+    deploy = service.section("deploy")
+    _report(service)
+    container, run_labels = container_spec(service, client)
+    mounts = Mounts(stack, document, service, files, client)
+    secrets, configs = files.of_service(service)
+    image = service.text("image") or f"{stack}-{name}"
+    own_labels = service.pairs("labels")
+    container = replace(
+        container,
+        image=image,
+        labels=own_labels | {STACK: stack},
+        mounts=mounts.mounts,
+        secrets=secrets + mounts.secrets,
+        configs=configs + mounts.configs,
+    )
+    endpoint, port_labels = _endpoint(service)
+    after = _dependencies(service, services)
+    mode = _mode(service, awaited=any(_dependencies(other, services).get(name) for other in services.values()))
+    labels = run_labels | port_labels
+    if after:
+        labels["shoal.after"] = ",".join(_short(other) + ":completed" * completed for other, completed in after.items())
+    if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
+        labels[VOLUMES] = "stay"
+    labels |= {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
+    labels |= deploy.pairs("labels") | {STACK: stack, IMAGE: image}
+    template = TaskSpec(
+        container_spec=container,
+        resources=_resources(service),
+        restart_policy=_restart_policy(service, is_job=mode.is_job),
+        placement=_placement(service),
+        networks=_networks(name, document),
+        log_driver=_log_driver(service.section("logging")),
+    )
+    spec = ServiceSpec(
+        name=f"{stack}_{_short(name)}", labels=labels, task_template=template, mode=mode, endpoint_spec=endpoint
+    )
+    return StackService(
+        spec=_with_update_configs(spec, deploy),
+        after=[f"{stack}_{_short(other)}" for other in after],
+        build=service.get("build") is not None,
+        pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
+        has_order="order" in deploy.section("update_config"),
+        needs_project=mounts.needs_project,
+        directories=mounts.directories,
+    )
+
+
+def _short(name: str) -> str:
+    """A swarm allows no dots in a service's name. The alias on its networks keeps them."""
+    return name.replace(".", "-")
+
+
+def _report(service: Section) -> None:
+    for key in _READ_BY_COMPOSE:
+        service.get(key)
+    for key, reason in _WITHOUT_EFFECT.items():
+        if key in service:
+            service.note(key, f"has no effect: {reason}")
+    for key, hint in _UNSUPPORTED.items():
+        if key in service:
+            service.refuse(key, f"services have no such setting: {hint}")
+
+
+def _dependencies(service: Section, services: Mapping[str, Section]) -> dict[str, bool]:
+    """For each dependency, whether it has to complete. An optional one may be in a profile that is not enabled."""
+    declared = sorted(service.get("depends_on", {}).items())
+    return {name: each.get("condition") == COMPLETED for name, each in declared if name in services}
+
+
+def _mode(service: Section, *, awaited: bool) -> ServiceMode:
+    """`awaited`: another service waits for its completion, so it is a job."""
+    deploy = service.section("deploy")
+    scale, replicas = service.optional_integer("scale"), deploy.optional_integer("replicas")
+    replicas = scale if replicas is None else replicas
+    match deploy.text("mode", "replicated"), awaited:
+        case "replicated", False:
+            return ServiceMode(replicated=ReplicatedService(replicas=replicas))
+        case "global", False:
+            return ServiceMode(global_=GlobalService())
+        case (("replicated" | "replicated-job"), _):
+            return ServiceMode(replicated_job=ReplicatedJob(max_concurrent=replicas, total_completions=replicas))
+        case (("global" | "global-job"), _):
+            return ServiceMode(global_job=GlobalJob())
+    raise deploy.invalid("mode", "it must be replicated, global, replicated-job or global-job")
+
+
+def _restart_policy(service: Section, *, is_job: bool) -> RestartPolicy:
+    word, _, attempts = service.text("restart").partition(":")
+    conditions = {"no": "none", "on-failure": "on-failure", "always": "any", "unless-stopped": "any"}
+    if word not in ("", *conditions) or (attempts and not attempts.isdecimal()):
+        raise service.invalid("restart", 'it must be "no", always, unless-stopped, on-failure or on-failure:COUNT')
+    policy = service.section("deploy").section("restart_policy")
+    return RestartPolicy(
+        condition=policy.text("condition", conditions.get(word, "none" if is_job and not policy else "any")),
+        delay=policy.duration("delay"),
+        max_attempts=policy.integer("max_attempts", int(attempts or 0)),
+        window=policy.duration("window"),
+    )
+
+
+def _resources(service: Section) -> ResourceRequirements:
+    resources = service.section("deploy").section("resources")
+    limits, reservations = resources.section("limits"), resources.section("reservations")
+    quota = max(service.number("cpu_quota"), 0) / (service.number("cpu_period") or 100_000)
+    generic = [each.section("discrete_resource_spec") for each in reservations.sections("generic_resources")]
+    return ResourceRequirements(
+        memory_swappiness=service.optional_integer("mem_swappiness"),
+        limits=Resources(
+            nano_cpus=round(limits.number("cpus", service.number("cpus", quota)) * NS),
+            memory_bytes=max(limits.size("memory"), service.size("mem_limit")),
+            pids=max(limits.integer("pids"), service.integer("pids_limit"), 0),
+        ),
+        reservations=Resources(
+            nano_cpus=round(reservations.number("cpus") * NS),
+            memory_bytes=max(reservations.size("memory"), service.size("mem_reservation")),
+            generic_resources=[
+                GenericResource(
+                    discrete_resource_spec=DiscreteResource(kind=each.text("kind"), value=each.integer("value"))
+                )
+                for each in generic
+            ],
+        ),
+    )
+
+
+def _placement(service: Section) -> Placement:
+    placement = service.section("deploy").section("placement")
+    system, architecture, *_ = [*service.text("platform").split("/"), ""]
+    spreads = [SpreadOver(spread_descriptor=each.text("spread")) for each in placement.sections("preferences")]
+    return Placement(
+        constraints=placement.texts("constraints"),
+        preferences=[PlacementPreference(spread=spread) for spread in spreads],
+        max_replicas=placement.integer("max_replicas_per_node"),
+        platforms=[Platform(os=system, architecture=architecture)] if system else [],
+    )
+
+
+def _log_driver(logging: Section) -> Driver | None:
+    return Driver(name=logging.text("driver"), options=logging.pairs("options")) if logging else None
+
+
+def _networks(name: str, document: Section) -> list[NetworkAttachmentConfig]:
+    services = document.named("services")
+    service = services[name]
+    links = (link.partition(":") for other in services.values() for link in other.texts("links"))
+    names = [name, service.text("container_name"), service.text("hostname")]
+    names += [alias for linked, _, alias in links if linked == name]
+    if mode := service.text("network_mode"):
+        if mode in ("host", "bridge"):
+            return [NetworkAttachmentConfig(target=mode)]
+        service.refuse("network_mode", f"a task cannot use {mode}: use host, bridge, or networks")
+    found = []
+    for key, attachment in service.named("networks").items():
+        for address in ("ipv4_address", "ipv6_address"):
+            if address in attachment:
+                attachment.refuse(address, "the swarm assigns addresses: connect to the service by its name")
+        aliases = [alias for alias in (*names, *attachment.texts("aliases")) if alias and "{{" not in alias]
+        options = attachment.pairs("driver_opts")
+        if "interface_name" in attachment:
+            options["com.docker.network.endpoint.ifname"] = attachment.text("interface_name")
+        target = document.section_of("networks", key).text("name", key)
+        found.append(NetworkAttachmentConfig(target=target, aliases=list(dict.fromkeys(aliases)), driver_opts=options))
+    return found
+
+
+def _endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]:
+    """Also returns the labels that restrict ports to addresses."""
+    ports: list[PortConfig] = []
+    addresses: dict[int, list[str]] = {}
+    for entry in service.sections("ports"):
+        entry.get("app_protocol")  # documentation only
+        first, _, last = entry.text("published", "0").partition("-")
+        if not (first or "0").isdecimal():
+            raise entry.invalid("published", "it must be a port number")
+        if last:
+            entry.note("published", f"the swarm publishes port {first} for all tasks, not a range")
+        port = PortConfig(
+            name=entry.text("name"),
+            protocol=entry.text("protocol", "tcp"),
+            target_port=entry.integer("target"),
+            published_port=int(first or 0),
+            publish_mode=entry.text("mode", "ingress"),
+        )
+        address = entry.text("host_ip")
+        if address and not port.published_port:
+            entry.refuse("host_ip", "a port on one address needs a published port number")
+            continue
+        addresses.setdefault(port.published_port, []).append(address)
+        if port not in ports:
+            ports.append(port)
+    labels = {}
+    for number, wanted in addresses.items():
+        if all(wanted):
+            labels[f"{publishing.PREFIX}{number}"] = ",".join(dict.fromkeys(wanted))
+        elif any(wanted):
+            raise service.invalid("ports", f"port {number} is published both with and without an address")
+    return EndpointSpec(mode=service.section("deploy").text("endpoint_mode", "vip"), ports=ports), labels
+
+
+def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
+    if spec.mode.is_job:
+        for key in ("update_config", "rollback_config"):
+            if key in deploy:
+                deploy.note(key, "has no effect on a job")
+        return spec
+    policy = spec.task_template.restart_policy
+    ends = policy is not None and policy.condition == "none"  # a task that exits with 0 would cause a rollback
+    order = "start-first" if _can_overlap(spec) else "stop-first"
+    update = _update_config(deploy.section("update_config"), "pause" if ends else "rollback", order)
+    rollback = _update_config(deploy.section("rollback_config"), "pause", update.order)
+    return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def with_data(service: StackService) -> ServiceSpec:
+    """The defaults for a service that gets its first writable volume after the translation."""
+    spec = replace(service.spec, labels={VOLUMES: "stay"} | service.spec.labels)
+    if service.has_order or spec.update_config is None or spec.rollback_config is None:
+        return spec
+    update, rollback = (replace(each, order="stop-first") for each in (spec.update_config, spec.rollback_config))
+    return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def _can_overlap(spec: ServiceSpec) -> bool:
+    """Whether the service takes requests, and nothing shows that an old and a new task would conflict."""
+    task = spec.task_template
+    exclusive = (
+        any(is_persistent(mount) and not mount.read_only for mount in task.container_spec.mounts)
+        or spec.host_ports
+        or runoptions.wanted(spec.labels)
+        or (task.placement is not None and task.placement.max_replicas)
+    )
+    return (spec.on_mesh or httplabels.HOST in spec.labels) and not exclusive
+
+
+def _update_config(config: Section, failure_action: str, order: str) -> UpdateConfig:
+    return UpdateConfig(
+        parallelism=config.integer("parallelism", 1),
+        delay=config.duration("delay") or 0,
+        failure_action=config.text("failure_action", failure_action),
+        monitor=config.duration("monitor") or 0,
+        max_failure_ratio=config.number("max_failure_ratio"),
+        order=config.text("order", order),
+    )

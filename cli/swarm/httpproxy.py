@@ -1,0 +1,111 @@
+"""`shoald http`: the routes, certificates and settings of the swarm's HTTP proxy."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+
+from api.client.apiclient import request, socket_of
+from api.errors import InvalidArgument
+from api.types.httpproxy import HttpReport, HttpSettingsChange, InternalCa
+from api.wire.hosts import DEFAULT_HOST
+from cli.swarm.status import printable, route_lines
+
+
+def main(words: Sequence[str]) -> str:
+    """Returns the text for the user. Raises as `apiclient.request`."""
+    parser = _parser()
+    given = parser.parse_args(list(words))
+    socket, change = socket_of(given.host), _change(given)
+    if (given.action == "set") == (change == HttpSettingsChange()):
+        parser.error("set needs at least one setting" if given.action == "set" else "settings need the action set")
+    if (given.action == "renew") == (given.name is None):
+        parser.error("renew needs a host name" if given.name is None else "only renew takes a host name")
+    if given.action == "ca":
+        return msgspec.json.decode(request(socket, "POST", "/swarm/http/ca"), type=InternalCa).certificate.rstrip()
+    if given.action == "renew":
+        request(socket, "POST", f"/swarm/http/renew?host={quote(given.name, safe='', errors='replace')}")
+        return f"renewal of {given.name} requested; shoald http shows the result"
+    if given.action == "set":
+        request(socket, "POST", "/swarm/http/settings", change)
+    content = request(socket, "GET", "/swarm/http")
+    if given.json:
+        return msgspec.json.format(content, indent=2).decode().rstrip()
+    return "\n".join(map(printable, _lines(msgspec.json.decode(content, type=HttpReport))))
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="shoald http",
+        description="Show or configure the HTTP proxy for services with the label shoal.http.host. Run it on a "
+        "manager.",
+    )
+    parser.add_argument(
+        "action",
+        nargs="?",
+        default="show",
+        choices=("show", "set", "renew", "ca"),
+        help="show routes, certificates and proxies (default); set the options below; renew a certificate now; "
+        "print the certificate of the internal CA",
+    )
+    parser.add_argument("name", nargs="?", help="for renew: the host name")
+    parser.add_argument("--acme-directory", metavar="URL", help="the directory of the ACME CA; '' for none")
+    parser.add_argument("--accept-terms", action="store_true", default=None, help="accept that CA's terms of service")
+    parser.add_argument("--acme-email", metavar="ADDRESS", help="the contact address of the ACME account")
+    parser.add_argument("--acme-ca-file", metavar="FILE", help="trust these roots for the directory; '' for the host's")
+    parser.add_argument("--http-port", type=int, metavar="PORT", help="80 in a new swarm")
+    parser.add_argument("--https-port", type=int, metavar="PORT", help="443 in a new swarm")
+    parser.add_argument(
+        "--constraint", action="append", help="run the proxy only on these nodes; repeatable; '' for all nodes"
+    )
+    parser.add_argument(
+        "--trusted-proxy",
+        action="append",
+        metavar="SUBNET",
+        help="keep the X-Forwarded-* headers of these clients; repeatable; '' for none",
+    )
+    parser.add_argument("--json", action="store_true", help="print the response of GET /swarm/http")
+    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
+    return parser
+
+
+def _change(given: argparse.Namespace) -> HttpSettingsChange:
+    try:
+        roots = given.acme_ca_file and Path(given.acme_ca_file).read_text(errors="replace")
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {given.acme_ca_file}: {error.strerror}") from None
+    return HttpSettingsChange(
+        http_port=given.http_port,
+        https_port=given.https_port,
+        constraints=given.constraint and [printable(each) for each in given.constraint if each],
+        trusted_proxies=given.trusted_proxy and [printable(each) for each in given.trusted_proxy if each],
+        acme_directory=given.acme_directory and printable(given.acme_directory),
+        acme_accept_terms=given.accept_terms,
+        acme_email=given.acme_email and printable(given.acme_email),
+        acme_ca_certificate=roots,
+    )
+
+
+def _lines(report: HttpReport) -> Iterator[str]:
+    yield f"Ports:    {report.http_port} (HTTP), {report.https_port} (HTTPS)"
+    yield f"Nodes:    {', '.join(report.constraints) or 'all'}"
+    if report.trusted_proxies:
+        yield f"Trusted:  {', '.join(report.trusted_proxies)}"
+    if not report.acme_directory:
+        yield "ACME:     no directory; choose one with shoald http set --acme-directory URL --accept-terms"
+    elif not report.acme_terms_accepted:
+        yield f"ACME:     {report.acme_directory}; accept its terms of service with shoald http set --accept-terms"
+    else:
+        yield f"ACME:     {report.acme_directory}" + (f" ({report.acme_email})" if report.acme_email else "")
+    if not report.routes:
+        yield "Routes:   none; no service has the label shoal.http.host, so no proxy runs"
+    for state in ("running", "unknown"):
+        if nodes := [proxy.node for proxy in report.proxies if proxy.state == state]:
+            yield f"{state.capitalize()}:  {', '.join(nodes)}"
+    yield from (f"Failed:   {proxy.node}: {proxy.error}" for proxy in report.proxies if proxy.error)
+    for route in report.routes:
+        yield from ("", route.service, *(f"  {line}" for line in route_lines(route)))

@@ -1,0 +1,77 @@
+"""The temporary service of a one-off task. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.types.swarm import (
+    HealthCheck,
+    Placement,
+    ReplicatedService,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSpec,
+)
+from api.wire import runoptions
+from cli.swarm.deploy.model import ONE_OFF, STACK
+
+NAME_MAX: Final = 63
+
+
+class Overrides(msgspec.Struct, frozen=True, kw_only=True):
+    """None or empty: as in the service."""
+
+    image: str = ""
+    args: Sequence[str] = ()
+    entrypoint: str | None = None
+    env: Sequence[str] = ()
+    user: str | None = None
+    workdir: str | None = None
+    tty: bool = False
+
+
+def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: str) -> ServiceSpec:
+    """It has no ports, aliases or labels by which requests would reach it, and is never restarted.
+
+    `node_id`: where the service has its volumes and its image; empty for any node that fits.
+    """
+    task, container = service.task_template, service.task_template.container_spec
+    command, args = container.command, list(overrides.args or container.args)
+    if overrides.entrypoint is not None:
+        words = [*filter(None, [overrides.entrypoint]), *overrides.args]
+        command, args = words[:1], words[1:]
+    variables = {each.partition("=")[0]: each for each in (*container.env, *overrides.env)}
+    own = {ONE_OFF: "True"} | {name: value for name, value in service.labels.items() if name == STACK}
+    container = replace(
+        container,
+        image=overrides.image or container.image,
+        command=command,
+        args=args,
+        env=list(variables.values()),
+        user=container.user if overrides.user is None else overrides.user,
+        dir=container.dir if overrides.workdir is None else overrides.workdir,
+        labels=own,
+        healthcheck=HealthCheck(test=["NONE"]),
+        tty=overrides.tty,
+        open_stdin=True,
+        wait_for_attach=True,
+    )
+    task = replace(
+        task,
+        container_spec=container,
+        restart_policy=RestartPolicy(condition="none"),
+        resources=replace(task.resources, reservations=None) if task.resources is not None else None,
+        placement=Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement,
+        networks=[replace(attachment, aliases=[]) for attachment in task.networks],
+    )
+    ending = f"-run-{suffix}"
+    return ServiceSpec(
+        name=service.name[: NAME_MAX - len(ending)] + ending,
+        labels=own | {name: value for name, value in service.labels.items() if name.startswith(runoptions.PREFIX)},
+        task_template=task,
+        mode=ServiceMode(replicated=ReplicatedService(replicas=1)),
+    )

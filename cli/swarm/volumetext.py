@@ -1,0 +1,113 @@
+"""The output of `shoald volume`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from api.types.volumeviews import BackupView, CopyProgress, SnapshotView, StandbyView, SwarmVolume, TransferView
+from base.clock import NS, parse_time
+from base.text import human_size
+from cli.swarm.status import printable
+
+
+def moment(time: str) -> str:
+    return f"{time[:10]} {time[11:19]} UTC"
+
+
+def age(time: str, now: int) -> str:
+    seconds = max(-(-(now - parse_time(time)) // NS), 0)
+    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds // size} {unit}"
+    return f"{seconds} s"
+
+
+def table(rows: Sequence[Sequence[str]]) -> str:
+    """The first row has the titles."""
+    cells = [[printable(cell) or "-" for cell in row] for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
+
+
+def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
+    rows = [
+        (
+            each.name,
+            each.node,
+            human_size(each.size) if each.size >= 0 else "",
+            ",".join(each.slots),
+            _backup(each.backup, now),
+            _standby(each.standby, now),
+            _status(each),
+        )
+        for each in volumes
+    ]
+    return table([("VOLUME", "NODE", "SIZE", "SERVICE", "LAST BACKUP", "STANDBY", "STATUS"), *rows])
+
+
+def _backup(backup: BackupView | None, now: int) -> str:
+    return "" if backup is None else f"{age(backup.time, now)} ago" if backup.time else "none yet"
+
+
+def _standby(standby: StandbyView | None, now: int) -> str:
+    return "" if standby is None else f"{standby.node}, {age(standby.time, now)} old" if standby.time else "none yet"
+
+
+def _status(volume: SwarmVolume) -> str:
+    notes = [volume.status, transfer(volume.transfer) if volume.transfer is not None else ""]
+    if (backup := volume.backup) is not None:
+        notes.append(running_backup(backup) if backup.running else backup.error and f"backup failed: {backup.error}")
+        notes += [
+            "checking the backups" * backup.checking,
+            backup.check_error and f"check failed: {backup.check_error}",
+        ]
+    if (standby := volume.standby) is not None:
+        copying = f"refreshing the standby{_share(standby.progress)}" if standby.progress is not None else ""
+        notes.append(f"standby failed: {standby.error}" if standby.error else copying)
+    return "; ".join(filter(None, notes))
+
+
+def _share(progress: CopyProgress | None) -> str:
+    return "" if progress is None else f", {human_size(progress.copied_bytes)} of {human_size(progress.total_bytes)}"
+
+
+def running_backup(backup: BackupView) -> str:
+    progress = backup.progress
+    if backup.waiting:
+        return f"backing up, waiting: {backup.waiting}"
+    if progress is not None and progress.copied_bytes >= progress.total_bytes:
+        return f"backing up, writing {human_size(progress.total_bytes)} to the repository"
+    return f"backing up{_share(progress)}"
+
+
+def transfer(view: TransferView) -> str:
+    steps = {"copying": f"copying{_share(view.progress)}", "stopping": "stopping the task"}
+    return f"{view.kind} to {view.target}: {steps.get(view.state, view.state)}" + (
+        f" ({view.message})" if view.message else ""
+    )
+
+
+def loss(view: TransferView, now: int) -> str:
+    return (
+        f"The standby copy is from {moment(view.lost_since)}: writes of the last {age(view.lost_since, now)} are lost."
+    ) + (f" Warning: {view.warning}." if view.warning else "")
+
+
+def owner(snapshot: SnapshotView) -> str:
+    return f"{snapshot.owner} on {snapshot.node}" if snapshot.owner == "manual" and snapshot.node else snapshot.owner
+
+
+def snapshot(view: SnapshotView) -> str:
+    facts = [owner(view), *([f"{view.files} files", human_size(view.size)] if view.size >= 0 else [])]
+    return printable(f"snapshot {view.id} of {moment(view.time)} ({', '.join(filter(None, facts))})")
+
+
+def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:
+    rows = [
+        (
+            *(each.id, moment(each.time), each.name, ",".join(each.volumes), owner(each)),
+            *((human_size(each.size), str(each.files)) if each.size >= 0 else ("", "")),
+        )
+        for each in snapshots
+    ]
+    return table([("SNAPSHOT", "TIME", "NAME", "VOLUMES", "OWNER", "SIZE", "FILES"), *rows])

@@ -1,0 +1,70 @@
+"""Registry logins, the choice of a daemon, and the spec of a one-off task."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+
+import pytest
+
+from api.client.remote import Remote
+from api.types.auth import decode_auth
+from api.types.swarm import ContainerSpec, EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
+from cli.swarm.logins import auth_header
+from cli.swarm.oneoff.spec import Overrides, one_off
+from manager.controlapi.validate import service_spec
+
+
+@pytest.fixture
+def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("DOCKER_HOST", raising=False)
+    monkeypatch.delenv("DOCKER_CONTEXT", raising=False)
+    return tmp_path / "config.json"
+
+
+def test_a_login_goes_only_to_its_registry(config: Path) -> None:
+    auths = {"https://index.docker.io/v1/": {"auth": base64.b64encode(b"hub:a:b").decode()}}
+    config.write_text(json.dumps({"auths": auths, "credHelpers": {"r.test:5000": "fake", "gone.test": "absent"}}))
+    helper = config.with_name("docker-credential-fake")
+    helper.write_text("""#!/bin/sh\necho '{"Username": "helper", "Secret": "c"}'\n""")
+    helper.chmod(0o755)
+    images = ("me/app:1", "r.test:5000/app", "other.test/app", "gone.test/app")
+    logins = [decode_auth(auth_header(image).get("X-Registry-Auth", "")) for image in images]
+    assert [each and (each.username, each.password) for each in logins] == [("hub", "a:b"), ("helper", "c"), None, None]
+
+
+def test_the_daemon_is_chosen_as_by_the_docker_cli(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert Remote().name == "unix:///run/shoal/shoal.sock"
+    config.write_text('{"currentContext": "prod"}')
+    assert (Remote().name, Remote().environment.get("DOCKER_HOST")) == ("docker context prod", None)
+    monkeypatch.setenv("DOCKER_HOST", "ssh://one")
+    assert (Remote().name, Remote("ssh://two").environment["DOCKER_HOST"]) == ("ssh://one", "ssh://two")
+
+
+def test_no_request_reaches_a_one_off_task() -> None:
+    container = ContainerSpec(
+        image="app", command=["entry"], args=["serve"], env=["A=1", "B=2"], labels={"proxy": "on"}
+    )
+    service = ServiceSpec(
+        name="n" * 63,
+        labels={"traefik.enable": "true", "shoal.after": "db", "shoal.run.privileged": "true"},
+        task_template=TaskSpec(
+            container_spec=container, networks=[NetworkAttachmentConfig(target="n", aliases=["web"])]
+        ),
+        endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=80)]),
+    )
+    spec = service_spec(one_off(service, Overrides(args=["migrate"], env=["B=3"]), "abc123", "node"))
+    assert sorted(spec.labels) == ["com.docker.compose.oneoff", "shoal.run.privileged"]
+    assert (spec.endpoint_spec, spec.task_template.networks[0].aliases) == (None, [])
+    made = spec.task_template.container_spec
+    assert (made.command, made.args, made.env, "proxy" in made.labels) == (
+        ["entry"],
+        ["migrate"],
+        ["A=1", "B=3"],
+        False,
+    )
+    made = one_off(service, Overrides(entrypoint="", args=["sh", "-x"]), "abc123", "").task_template.container_spec
+    assert (made.command, made.args) == (["sh"], ["-x"])

@@ -1,0 +1,197 @@
+"""From the output of `docker compose config` to specs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from api.errors import InvalidArgument
+from api.types.swarm import ServiceSpec
+from api.wire import templates
+from cli.swarm.deploy.document import Findings
+from cli.swarm.deploy.model import Client, Stack
+from cli.swarm.deploy.stack import translate
+from manager.controlapi.validate import service_spec
+
+FILES = {"/p/public": (b"a", 0o644), "/p/private": (b"b", 0o600), "/p/other": (b"c", 0o644), "/p/empty": (b"", 0o644)}
+
+
+def stack_of(services: dict[str, Any], *, is_manager: bool = True, **top: Any) -> tuple[Stack, Findings]:
+    client = Client(
+        read=lambda path: FILES[path][0],
+        variable={"TOKEN": "t"}.get,
+        is_project_path=lambda path: path.startswith("/p/"),
+        file_mode=lambda path: FILES[path][1] if path in FILES else None,
+        is_manager=is_manager,
+    )
+    services = {name: {"image": "app", **keys} for name, keys in services.items()}
+    stack, findings = translate("s", {"services": services, **top}, client)
+    for each in stack.services:
+        service_spec(each.spec)  # a manager accepts it
+    return stack, findings
+
+
+def spec_of(**keys: Any) -> ServiceSpec:
+    stack, findings = stack_of({"a": keys})
+    assert findings.unsupported == []
+    return stack.services[0].spec
+
+
+def test_dependencies_give_the_order_the_label_and_jobs() -> None:
+    done, healthy = {"condition": "service_completed_successfully"}, {"condition": "service_healthy"}
+    stack, _ = stack_of(
+        {
+            "web": {"depends_on": {"db.init": done, "db": healthy, "disabled": {"required": False}}},
+            "db.init": {"depends_on": {"db": healthy}},
+            "db": {},
+        }
+    )
+    db, init, web = (each.spec for each in stack.services)
+    assert (db.name, init.name, web.labels["shoal.after"]) == ("s_db", "s_db-init", "db,db-init:completed")
+    assert (init.mode.name, init.task_template.restart_policy.condition) == ("replicated-job", "none")  # type: ignore[union-attr]
+    with pytest.raises(InvalidArgument, match="cycle"):
+        stack_of({"a": {"depends_on": {"b": healthy}}, "b": {"depends_on": {"a": healthy}}})
+
+
+@pytest.mark.parametrize(
+    ("restart", "expected"),
+    [(None, ("any", 0)), ("no", ("none", 0)), ("unless-stopped", ("any", 0)), ("on-failure:3", ("on-failure", 3))],
+)
+def test_restart(restart: str | None, expected: tuple[str, int]) -> None:
+    policy = spec_of(restart=restart).task_template.restart_policy
+    assert policy is not None
+    assert (policy.condition, policy.max_attempts) == expected
+
+
+def test_options_of_docker_run() -> None:
+    spec = spec_of(
+        devices=[{"source": "/dev/a", "target": "/dev/b", "permissions": "r"}, "/dev/c"],
+        privileged=True,
+        mem_limit="67108864",
+        memswap_limit="-1",
+        cpus=0.5,
+        security_opt=["no-new-privileges:true", "seccomp:unconfined", "label:disable"],
+        extra_hosts=["one=1.2.3.4", "six=::1"],
+        ulimits={"nproc": 5, "nofile": {"soft": 1, "hard": 2}},
+        tmpfs=["/run:size=1m,mode=700,exec"],
+        entrypoint=[],
+        command=["sh", "-c", "true"],
+    )
+    assert {name: value for name, value in spec.labels.items() if name.startswith("shoal.")} == {
+        "shoal.run.devices": "/dev/a:/dev/b:r,/dev/c",
+        "shoal.run.privileged": "true",
+        "shoal.run.memory-swap": "-1",
+        "shoal.run.security-opt": "label=disable",
+    }
+    container, resources = spec.task_template.container_spec, spec.task_template.resources
+    assert resources is not None
+    assert resources.limits is not None
+    assert (resources.limits.memory_bytes, resources.limits.nano_cpus) == (64 << 20, 500_000_000)
+    assert container.privileges is not None
+    assert container.privileges.no_new_privileges
+    assert container.hosts == ["1.2.3.4 one", "::1 six"]
+    assert [(each.name, each.soft, each.hard) for each in container.ulimits] == [("nofile", 1, 2), ("nproc", 5, 5)]
+    tmpfs = container.mounts[0].tmpfs_options
+    assert tmpfs is not None
+    assert (tmpfs.size_bytes, tmpfs.mode, tmpfs.options) == (1 << 20, 0o700, [["exec"]])
+    assert (container.command, container.args) == (["sh", "-c", "true"], [])
+
+
+@pytest.mark.parametrize("value", ["{{ title }}", "{{", "{{{a}}}", '{"a":{"b":1}}', "{{.Name}} {{end}}"])
+def test_braces_of_an_application_reach_it(value: str) -> None:
+    container = spec_of(environment={"A": value, "SLOT": "{{.Task.Slot}}", "UNSET": None}).task_template.container_spec
+    assert templates.container(container, templates.names(labels={}, slot=2)).env == [f"A={value}", "SLOT=2"]
+
+
+def test_a_port_on_one_address_is_not_opened_on_others() -> None:
+    ports = [{"target": 80, "published": "81", "host_ip": address} for address in ("127.0.0.1", "::1")]
+    spec = spec_of(ports=ports)
+    assert spec.labels["shoal.publish.81"] == "127.0.0.1,::1"
+    stack, findings = stack_of({"a": {"ports": [{"target": 80, "host_ip": "127.0.0.1"}]}})
+    assert not stack.services[0].spec.on_mesh
+    assert "needs a published port number" in findings.unsupported[0]
+
+
+def test_tasks_overlap_only_where_that_is_safe() -> None:
+    port, volume = [{"target": 80}], [{"type": "volume", "source": "v", "target": "/v"}]
+    specs = [spec_of(ports=port), spec_of(), spec_of(ports=port, volumes=volume)]
+    assert [spec.update_config and spec.update_config.order for spec in specs] == ["start-first", *["stop-first"] * 2]
+    assert [spec.labels.get("shoal.volumes") for spec in specs] == [None, None, "stay"]
+    site = spec_of(labels={"shoal.http.host": "example.test", "shoal.http.port": "80"})
+    assert site.update_config is not None
+    assert site.update_config.order == "start-first"
+
+
+def test_only_local_volumes_count_as_shared() -> None:
+    mounts = {
+        name: {"volumes": [{"type": "volume", "source": name[0], "target": "/v"}]}
+        for name in ("l1", "l2", "n1", "n2", "x")
+    }
+    nfs = {"name": "s_n", "driver_opts": {"type": "nfs", "o": "addr=10.0.0.1"}}
+    stack, _ = stack_of(mounts, volumes={"l": {"name": "s_l"}, "n": nfs, "x": {"name": "s_x"}})
+    assert [each.shared_volume for each in stack.services] == ["s_l", "s_l", "", "", ""]
+
+
+def test_paths_of_the_project() -> None:
+    def bind(source: str, *, read_only: bool) -> dict[str, Any]:
+        return {"type": "bind", "source": source, "target": f"/t{source}", "read_only": read_only, "bind": {}}
+
+    copied = [bind("/p/public", read_only=True), bind("/p/private", read_only=True), bind("/etc", read_only=False)]
+    stack, findings = stack_of({"a": {"volumes": copied}}, is_manager=False)
+    assert [(file.kind, file.spec.data) for file in stack.files] == [("config", b"a"), ("secret", b"b")]
+    assert [mount.source for mount in stack.services[0].spec.task_template.container_spec.mounts] == ["/etc"]
+    assert (findings.unsupported, stack.services[0].needs_project) == ([], False)
+    written = {"a": {"volumes": [bind("/p/public", read_only=False)]}}
+    assert stack_of(written)[0].services[0].needs_project
+    assert "/p/public is on this machine" in stack_of(written, is_manager=False)[1].unsupported[0]
+
+
+def test_the_name_of_a_secret_follows_its_data() -> None:
+    def name(**declared: Any) -> str:
+        stack, _ = stack_of(
+            {"a": {"secrets": [{"source": "k", "mode": "0440"}]}}, secrets={"k": {"name": "s_k", **declared}}
+        )
+        (reference,) = stack.services[0].spec.task_template.container_spec.secrets
+        assert reference.file is not None
+        assert (reference.file.name, reference.file.mode) == ("/run/secrets/k", 0o440)
+        return reference.secret_name
+
+    assert name(file="/p/public") == name(file="/p/public") != name(file="/p/other")
+    assert name(environment="TOKEN").startswith("s_k-")
+    assert name(external=True) == "s_k"
+    with pytest.raises(InvalidArgument, match=r"secrets\.k\.environment: the variable ABSENT is not set"):
+        name(environment="ABSENT")
+    with pytest.raises(InvalidArgument, match=r"secrets\.k: it is empty"):
+        name(file="/p/empty")
+
+
+def test_no_key_is_dropped_silently() -> None:
+    keys = {
+        "x-mine": 1,
+        "future": True,
+        "volumes_from": ["b"],
+        "develop": {"watch": []},
+        "healthcheck": {"test": ["NONE"], "future": 1},
+        "networks": {"n": {"ipv4_address": "10.0.0.9", "priority": 5}},
+    }
+    _, findings = stack_of(
+        {"a": keys}, networks={"n": {"name": "s_n", "driver": "bridge", "future": 1}}, models={"m": {}}
+    )
+    assert sorted(each.partition(":")[0] for each in findings.unsupported) == [
+        "models",
+        "networks.n.future",
+        "services.a.future",
+        "services.a.healthcheck.future",
+        "services.a.networks.n.ipv4_address",
+        "services.a.networks.n.priority",
+        "services.a.volumes_from",
+    ]
+    assert [each.partition(":")[0] for each in findings.notes] == ["services.a.develop", "networks.n.driver"]
+
+
+def test_other_names_of_a_service_become_aliases() -> None:
+    db = {"container_name": "pg", "networks": {"default": {"aliases": ["sql"]}}}
+    stack, _ = stack_of({"db": db, "web": {"links": ["db:database"]}}, networks={"default": {"name": "s_default"}})
+    (attachment,) = stack.services[0].spec.task_template.networks
+    assert (attachment.target, attachment.aliases) == ("s_default", ["db", "pg", "database", "sql"])

@@ -1,0 +1,27 @@
+"""Ids that stand for those of containers, and what they become."""
+
+from __future__ import annotations
+
+import pytest
+
+from cli.host.dockerimport.owners import moved, root_of
+
+
+@pytest.mark.parametrize(
+    ("data_root", "root"),
+    [
+        ("/var/lib/docker", (0, 0)),
+        ("/var/lib/docker/100000.200000", (100000, 200000)),
+        ("/var/lib/docker/1.2/", (1, 2)),
+        ("/srv/docker-1.2", (0, 0)),
+    ],
+)
+def test_who_is_root_there(data_root: str, root: tuple[int, int]) -> None:
+    assert root_of(data_root) == root
+
+
+def test_ids_move_with_their_root_and_the_host_s_own_stay() -> None:
+    down, across = moved((100000, 200000)), moved((100000, 200000), (300000, 300000))
+    assert (down(100005, 200006), down(0, 33)) == ((5, 6), (0, 33))
+    assert across(100005, 200006) == (300005, 300006)
+    assert moved((0, 0), (300000, 300000))(5, 6) == (300005, 300006)

@@ -1,0 +1,33 @@
+"""What the user sees of an import."""
+
+from __future__ import annotations
+
+import io
+
+from cli.host.dockerimport.report import INTERVAL_S, Reporter, summary
+from cli.host.dockerimport.source import Skipped
+
+
+def test_large_things_are_reported_now_and_then() -> None:
+    now = [0.0]
+    out = io.StringIO()
+    tell = Reporter(out, 2, lambda: now[0])
+    tell.begin("volume", "db")
+    for _ in range(6):
+        now[0] += INTERVAL_S / 2
+        tell.count(10_000_000)
+    tell.note("a word")
+    tell.begin("image", "app")
+    assert list(tell.counted([b"x", b"y"])) == [b"x", b"y"]
+    lines = ["[1/2] volume db", "    20 MB", "    40 MB", "    60 MB", "    note: a word", "[2/2] image app"]
+    assert out.getvalue().splitlines() == lines
+
+
+def test_the_summary_has_a_line_for_each_reason() -> None:
+    left = [Skipped("volume", f"{number}", "there") for number in range(10)]
+    left.append(Skipped("container", "web", "no room", damaged=True))
+    assert summary([("image", "a"), ("container", "x"), ("container", "y")], left).splitlines() == [
+        "imported: 1 image, 2 containers",
+        f"skipped: {', '.join(f'volume {number}' for number in range(8))} and 2 more: there",
+        "failed: container web: no room",
+    ]

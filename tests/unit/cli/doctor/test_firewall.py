@@ -1,0 +1,72 @@
+"""Rules of others, from what libnftables lists."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from cli.host.doctor.findings import Level
+from cli.host.doctor.firewall import BaseChain, ingress_endpoints, judge, ports_named
+from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, Chain, ForeignChain
+
+THEIRS = ForeignChain("inet", "filter", "forward")
+
+
+def listing(*items: dict[str, Any]) -> str:
+    return json.dumps({"nftables": [{"metainfo": {}}, *items]})
+
+
+def chain(table: str, hook: str = "forward", **more: str) -> dict[str, Any]:
+    return {"chain": {"family": "inet", "table": table, "name": hook, "type": "filter", "hook": hook} | more}
+
+
+def told(gate: BaseChain, *, running: bool = True) -> tuple[Level, str]:
+    (only,) = judge([gate], running=running, wanted=["2377/tcp", "4789/udp"])
+    return only.level, only.what
+
+
+def test_gates_of_others_are_found() -> None:
+    plain = {"chain": {"family": "inet", "table": "filter", "name": "helper"}}
+    found = ingress_endpoints(
+        listing(chain("filter"), chain("shoal_1234"), chain("x", "output"), chain("y", type="nat"), plain)
+    )
+    assert found == [(THEIRS, "forward")]
+
+
+@pytest.mark.parametrize(
+    ("theirs", "level"),
+    [
+        (Chain(False, ()), Level.OK),
+        (Chain(True, ()), Level.FAULT),
+        (Chain(False, (("? accept", 1), ("drop", 2))), Level.WARNING),
+        (Chain(True, (('iifname "shoal*" accept', 1),)), Level.OK),
+    ],
+)
+def test_who_refuses_all_that_is_forwarded_is_named(theirs: Chain, level: Level) -> None:
+    assert told(BaseChain(THEIRS, "forward", theirs))[0] is level
+
+
+def test_the_daemon_makes_its_way_through_those_it_knows() -> None:
+    closed, called = Chain(True, ()), Chain(True, (("jump SHOAL-1", 1),))
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", called))[0] is Level.OK
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed), running=False)[0] is Level.OK
+    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed))[0] is Level.FAULT
+
+
+def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
+    level, what = told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 2377})))
+    assert (level, "4789/udp" in what, "2377" in what) == (Level.WARNING, True, False)
+    assert told(BaseChain(THEIRS, "input", Chain(True, ()), None))[0] is Level.OK
+    assert told(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
+
+
+def test_ports_are_read_from_rules_and_sets() -> None:
+    def rule(right: Any) -> dict[str, Any]:
+        left = {"payload": {"protocol": "tcp", "field": "dport"}}
+        return {"rule": {"expr": [{"match": {"op": "==", "left": left, "right": right}}, {"accept": None}]}}
+
+    items = (rule(22), rule({"set": [80, {"range": [5, 7]}]}), {"set": {"name": "open", "elem": [4789]}})
+    assert ports_named(listing(*items)) == {22, 80, 5, 6, 7, 4789}
+    assert ports_named(listing({"rule": {"expr": [{"xt": {"type": "match", "name": "multiport"}}]}})) is None

@@ -1,0 +1,79 @@
+"""What a kernel lacks, by what it tells."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import pytest
+
+from cli.host.doctor.findings import Level
+from cli.host.doctor.kernel import FEATURES, Kernel, has, judge, read_modules, read_options
+
+BUILT_IN = {feature.option: "y" for feature in FEATURES}
+OVERLAY = FEATURES[0]
+
+
+def kernel(
+    options: Mapping[str, str] | None = None,
+    present: Iterable[str] = (),
+    loadable: Iterable[str] | None = None,
+    *,
+    seccomp: bool = True,
+) -> Kernel:
+    return Kernel("6.1", frozenset(present), frozenset(loadable) if loadable is not None else None, options, seccomp)
+
+
+@pytest.mark.parametrize(
+    ("found", "expected"),
+    [
+        (kernel({"OVERLAY_FS": "y"}), True),
+        (kernel({"OVERLAY_FS": "m"}, loadable=["overlay"]), True),
+        (kernel({"OVERLAY_FS": "m"}, loadable=["veth"]), False),
+        (kernel({"OVERLAY_FS": "m"}), False),  # upgraded, and not rebooted
+        (kernel({"OVERLAY_FS": "m"}, present=["overlay"]), True),
+        (kernel({}, loadable=["overlay"]), False),
+        (kernel(None, loadable=["overlay"]), True),
+        (kernel(None, loadable=[]), False),
+        (kernel(None), None),
+    ],
+)
+def test_a_feature_is_there_if_it_is_built_in_or_can_be_loaded(found: Kernel, expected: bool | None) -> None:
+    assert has(found, OVERLAY) is expected
+
+
+def test_a_whole_kernel_gets_one_line() -> None:
+    (only,) = judge(kernel(BUILT_IN), in_swarm=True, encrypted=False)
+    assert only.level is Level.OK
+
+
+def test_one_that_tells_nothing_is_no_fault() -> None:
+    (only,) = judge(kernel(None), in_swarm=True, encrypted=False)
+    assert (only.level, "cannot determine" in only.what) == (Level.OK, True)
+
+
+@pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])
+def test_what_only_swarms_need_is_no_fault_without_one(in_swarm: bool, level: Level) -> None:
+    (only,) = judge(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
+    assert (only.level, "VXLAN" in only.what, "CONFIG_VXLAN" in only.hint) == (level, True, True)
+
+
+def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
+    found = judge(kernel(BUILT_IN), in_swarm=True, encrypted=True)
+    assert ["ESP" in each.what or "XFRM" in each.what for each in found] == [True, True]
+
+
+def test_modules_that_went_with_an_upgrade_call_for_a_reboot() -> None:
+    found = list(judge(kernel(dict.fromkeys(BUILT_IN, "m")), in_swarm=False, encrypted=False))
+    assert len(found) == len(FEATURES)
+    assert all("reboot" in each.hint for each in found)
+
+
+def test_a_kernel_without_seccomp_is_a_fault() -> None:
+    (only,) = judge(kernel(BUILT_IN, seccomp=False), in_swarm=False, encrypted=False)
+    assert (only.level, "seccomp" in only.what) == (Level.FAULT, True)
+
+
+def test_listings_are_read() -> None:
+    assert read_options("CONFIG_VETH=m\n# CONFIG_X is not set\nCONFIG_BRIDGE=y\n") == {"VETH": "m", "BRIDGE": "y"}
+    dep = "kernel/net/nf-x.ko.xz: kernel/a.ko\nkernel/fs/overlayfs/overlay.ko:\n"
+    assert read_modules(dep, "kernel/drivers/net/veth.ko\n") == {"nf_x", "overlay", "veth"}

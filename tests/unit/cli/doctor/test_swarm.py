@@ -1,0 +1,136 @@
+"""What is wrong with a swarm."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+from msgspec.structs import replace as changed
+
+from api.types.debug import ClockCheck, MemberCheck, NodeCheck
+from api.types.overview import Problem
+from api.types.swarm_views import (
+    DescriptionView,
+    ManagerStatusView,
+    NodeStatusView,
+    NodeView,
+    Version,
+)
+from api.types.system import SwarmInfo
+from base.clock import NS
+from cli.host.doctor.findings import Finding, Level
+from cli.host.doctor.swarm import Reached, SwarmFacts, judge
+
+NOW = 1_800_000_000 * NS
+CHECK = NodeCheck(clock=None, network_lag=0, managers=[], clocks={})
+
+
+def node(name: str, state: str = "ready", reachability: str = "") -> NodeView:
+    return NodeView(
+        id=name,
+        version=Version(),
+        created_at="",
+        updated_at="",
+        spec={},
+        description=DescriptionView(hostname=name),
+        status=NodeStatusView(state=state),
+        manager_status=ManagerStatusView(reachability=reachability) if reachability else UNSET,
+    )
+
+
+def problem(about: str, what: str) -> Problem:
+    return Problem(about=about, kind="node", id="n", name="n", what=what, why="because", hint="do this")
+
+
+def managers(*took_s: float | None) -> list[Reached]:
+    return [Reached(f"m{number}", f"10.0.0.{number}:2377", each) for number, each in enumerate(took_s, 1)]
+
+
+WELL = SwarmFacts(
+    swarm=SwarmInfo(local_node_state="active", control_available=True),
+    reached=managers(0.001, 0.001, 0.002),
+    check=CHECK,
+    nodes=[node("m1"), node("m2"), node("m3")],
+    problems=[],
+    refused="",
+)
+
+
+def bad(facts: SwarmFacts) -> list[Finding]:
+    return [each for each in judge(facts) if each.level is not Level.OK]
+
+
+def test_nothing_is_wrong_with_a_swarm_that_is_well() -> None:
+    assert bad(WELL) == []
+    assert bad(replace(WELL, swarm=SwarmInfo(local_node_state="active"), nodes=[])) == []  # seen from a worker
+
+
+def test_a_host_without_a_swarm_is_well() -> None:
+    assert bad(replace(WELL, swarm=SwarmInfo(), reached=[], nodes=[])) == []
+
+
+@pytest.mark.parametrize("here", ["m1", "w1"])
+def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
+    facts = replace(WELL, swarm=SwarmInfo(local_node_state="active", node_id=here), reached=managers(0.7, 0.9, 0.8))
+    (found,) = bad(facts)
+    assert found.what == "this host is busy: 0.7 s to connect to any manager"
+
+
+@pytest.mark.parametrize(
+    ("facts", "level", "what"),
+    [
+        (replace(WELL, reached=managers(0.001, 0.001)), Level.WARNING, "2 managers tolerate"),
+        (replace(WELL, reached=managers(0.001, 0.8, 0.001)), Level.WARNING, "manager m2 at 10.0.0.2:2377 is slow"),
+        (
+            replace(WELL, reached=managers(0.001, None, 0.001)),
+            Level.FAULT,
+            "manager m2 at 10.0.0.2:2377 is unreachable",
+        ),
+        (
+            replace(WELL, nodes=[node("m3", reachability="unreachable")]),
+            Level.FAULT,
+            "does not respond to the leader",
+        ),
+        (replace(WELL, refused="no leader"), Level.FAULT, "the swarm cannot accept changes: no leader"),
+        (replace(WELL, problems=[problem("nodes", "Node w1 is down")]), Level.FAULT, "Node w1 is down: because"),
+        (replace(WELL, problems=None), Level.WARNING, "the running shoald is too old to report problems"),
+        (replace(WELL, problems=[problem("disk", "The disk is full")]), Level.WARNING, "The disk is full: because"),
+        (replace(WELL, check=changed(CHECK, network_lag=3)), Level.WARNING, "3 Raft entries behind"),
+        (replace(WELL, check=changed(CHECK, clocks={"m2": -2500.0})), Level.WARNING, "m2 is 2.5 s behind"),
+        (
+            replace(WELL, check=changed(CHECK, clock=ClockCheck(ahead_ms=3_600_000, round_trip_ms=1))),
+            Level.FAULT,
+            "this host is 3600.0 s ahead",
+        ),
+        (
+            replace(WELL, check=changed(CHECK, managers=[MemberCheck(addr="a:1", heard=True, behind=9999)])),
+            Level.WARNING,
+            "a:1 is 9999 Raft entries behind",
+        ),
+        (replace(WELL, swarm=SwarmInfo(local_node_state="locked")), Level.FAULT, "locked"),
+        (replace(WELL, swarm=SwarmInfo(local_node_state="error", error="gone")), Level.FAULT, "(error): gone"),
+    ],
+)
+def test_what_is_wrong_is_reported(facts: SwarmFacts, level: Level, what: str) -> None:
+    (only,) = bad(facts)
+    assert (only.level, what in only.what) == (level, True), only
+
+
+def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
+    found = bad(replace(WELL, reached=managers(0.001, None, None)))
+    assert [each.level for each in found] == [Level.FAULT] * 3
+    assert ("lost its quorum" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
+
+
+def test_managers_are_judged_by_trying_them_alone() -> None:
+    assert bad(replace(WELL, problems=[problem("managers", "Manager m2 is unreachable")])) == []
+
+
+def test_a_new_cluster_is_not_suggested_while_most_managers_answer() -> None:
+    (found,) = bad(replace(WELL, refused="no leader"))
+    assert "force-new-cluster" not in found.hint
+
+
+def test_a_log_that_was_set_aside_is_reported_outside_a_swarm_too() -> None:
+    (found,) = bad(replace(WELL, swarm=SwarmInfo(), logs_set_aside=["/data/raft.db.unused-1"]))
+    assert (found.level, found.hint.endswith("rm /data/raft.db.unused-1*")) == (Level.WARNING, True)
