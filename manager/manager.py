@@ -79,6 +79,8 @@ from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Split
 from manager.overview.watch import OverviewWatch
 from manager.scheduler.loop import Scheduler
+from manager.stacks import mutations as stack_mutations
+from manager.stacks.api import StackApi
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -152,6 +154,11 @@ class Manager:
     def control(self) -> Control:
         """The control API. Raises Unavailable until `run` has come so far."""
         return self._running().control
+
+    @property
+    def stacks(self) -> StackApi:
+        """Raises Unavailable until `run` has come so far."""
+        return StackApi(self.store, self._running().link, self._identity.node_id)
 
     @property
     def raft(self) -> RaftNode:
@@ -348,6 +355,7 @@ class Manager:
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: partial(self._get_usage, dispatcher),
             **HttpSettings(self.store).handlers(),
+            **stack_mutations.handlers(self.store),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)

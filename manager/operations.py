@@ -13,6 +13,7 @@ from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
+from api.types.stacks import Result
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
@@ -162,6 +163,39 @@ class BackUpVolumes(Operation, frozen=True, kw_only=True):
     new_repository: bool = False
 
 
+class LockStack(Operation, frozen=True, kw_only=True):
+    """For leaders of level 4, like the next four."""
+
+    stack: str
+    token: str
+    holder: str = ""
+    renew: bool = False
+
+
+class UnlockStack(Operation, frozen=True, kw_only=True):
+    stack: str
+    token: str
+
+
+class BeginRevision(Operation, frozen=True, kw_only=True):
+    stack: str
+    token: str
+    commit: str = ""
+    rollback_to: int = 0
+    services: list[ServiceSpec] = []
+    removed: list[str] = []
+
+
+class FinishRevision(Operation, frozen=True, kw_only=True):
+    stack: str
+    token: str
+    result: Result
+
+
+class ClearHistory(Operation, frozen=True, kw_only=True):
+    stack: str
+
+
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""
 
@@ -208,6 +242,11 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "GetUses": (GetUsage, Usages),
     "TransferVolumes": (TransferVolumes, VolumeSet),
     "BackUpVolumes": (BackUpVolumes, None),
+    "LockStack": (LockStack, None),
+    "UnlockStack": (UnlockStack, None),
+    "BeginRevision": (BeginRevision, int),
+    "FinishRevision": (FinishRevision, int),
+    "ClearHistory": (ClearHistory, None),
     "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name

@@ -137,6 +137,8 @@ class OverlayService(Record, frozen=True, kw_only=True):
     """On the ingress network, for the nodes that run the HTTP proxy."""
     isolated: bool = False
     """The tasks are on the ingress network only for the HTTP proxy."""
+    resolves_self: bool = False
+    """A task that is starting finds itself under the service's names, even while other tasks serve."""
 
     @property
     def without_keys(self) -> OverlayService:

@@ -31,6 +31,8 @@ HTTP_PRIORITY_LEVEL = 4
 """The first level whose proxies choose among the services that have the same route."""
 IDENTITY_LEVEL = 4
 """The first level whose nodes report the identities of volumes, adopt copies, and check backups."""
+HISTORY_LEVEL = 4
+"""The first level whose managers store the locks and revisions of stacks, and whose nodes look into directories."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

@@ -7,7 +7,7 @@ current CLI are decoded here if served, and refused otherwise.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 
@@ -132,8 +132,18 @@ class Privileges(Spec, frozen=True, kw_only=True):
     no_new_privileges: bool = False
 
 
+DIRECTORY: Final = 1 << 31
+"""As the mode of a `FileTarget`: the data is a tar archive, compressed with gzip, whose directory `DIRECTORY_TOP` is
+mounted. This is Go's `os.ModeDir`, so the docker CLI keeps it when it updates a service."""
+DIRECTORY_TOP: Final = "content"
+DIRECTORY_BYTES_MAX: Final = 16 << 20
+"""Of the uncompressed archive. Each task keeps the files in memory."""
+
+
 class FileTarget(Spec, frozen=True, kw_only=True):
     """The file of a secret or config in a container."""
+
+    level: ClassVar[Levels] = {f"mode={DIRECTORY}": 4}
 
     name: str = ""
     """A path. Without a leading slash: for a secret below /run/secrets, for a config below /."""

@@ -93,6 +93,8 @@ class Query(Record, frozen=True, kw_only=True):
     repository: Repository | None = None
     restore: RestoreOrder | None = None
     backup: BackupOrder | None = None
+    paths: list[str] = []
+    """List those of these paths that have data, in place of volumes. For nodes of level 4."""
 
 
 class QueryResult(Record, frozen=True, kw_only=True):

@@ -75,6 +75,10 @@ class SwarmVolumes(Api, kw_only=True):
     warnings: list[str] = []
 
 
+class PathsBody(Api, kw_only=True):
+    paths: list[str] = []
+
+
 class TransferBody(Api, kw_only=True):
     service: str = ""
     slot: int = 0

@@ -51,7 +51,7 @@ class ImagePins:
         image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
         name, current = local_images.parsed(image), _pin_of(before, image)
         if local and not read_back and (chosen := spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL)):
-            build: PinnedImage | None = local_images.build_with_id(self._store.index, image, chosen, own_id)
+            build: PinnedImage | None = self._chosen(image, chosen)
         else:
             build = local_images.local_build(self._store.index, image, own_id)
         pin = pins.choose(current, replace(build, exact=True) if build is not None and local else build)
@@ -72,6 +72,14 @@ class ImagePins:
         old = [node for node in old if node.description is not None]
         warning = f"image {image} cannot be sent to {_names(old)}, which runs an older release. Upgrade shoald there"
         return pins.with_pin(spec, pin), [warning] if old else []
+
+    def _chosen(self, image: str, chosen: str) -> PinnedImage:
+        """A rollback names a build that may be on other nodes only, and whose platforms only its old pin knows."""
+        index, manager, name = self._store.index, self._member.manager, local_images.parsed(image)
+        is_newest = index.references.get(str(name)) == chosen
+        if not is_newest and manager is not None and (known := placement.known_pin(manager.store.view(), chosen)):
+            return replace(known, name=str(name or ""))
+        return local_images.build_with_id(index, image, chosen, self._member.identity.node_id)
 
     async def _in_registry(self, name: Reference, auth: str) -> bool:
         if os.environ.get(PREFER_LOCAL) == "1":

@@ -10,13 +10,14 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
-from api.types.levels import IDENTITY_LEVEL
+from api.types.levels import HISTORY_LEVEL, IDENTITY_LEVEL
 from api.types.objects import Node, Service
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
 from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from api.types.volumeviews import (
     BackupBody,
+    PathsBody,
     Restored,
     SnapshotView,
     SwarmVolume,
@@ -44,6 +45,7 @@ from worker.volumes.node import SIZES_S, NodeVolumes
 
 LIST_S = SIZES_S + 10.0
 LISTS_AT_ONCE = 16
+PATHS_MAX = 1000
 MANUAL = "manual"
 
 
@@ -70,7 +72,7 @@ class VolumeApi:
         node = view.get(Node, node_id)
         if node is None or not is_ready(node):
             raise Unavailable(f"node {node_name(view, node_id)} is down")
-        if not has_peer_channel(node):
+        if not has_peer_channel(node) or (query.paths and node.description and node.description.level < HISTORY_LEVEL):
             raise Unavailable(f"node {node_name(view, node_id)} runs an older release")
         async with self._member.peers.connect(address_of(node), QUERY) as stream:
             await stream.send(query)
@@ -88,22 +90,35 @@ class VolumeApi:
         found = find_service(view, service) if service else None
         # Without sizes, the store alone knows enough about the volumes of one service.
         node_ids = [] if found is not None and not sizes else [node.id for node in view.all(Node)]
-        inventories, warnings = await self._inventories(view, node_ids, sizes=sizes)
+        inventories, warnings = await self._inventories(view, node_ids, Query(sizes=sizes))
         rows = listing.listed(view, inventories)
         if found is not None:
             name = found.spec.name
             rows = [row for row in rows if any(name in (each, each.rpartition(".")[0]) for each in row.slots)]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
+    async def directories(self, body: PathsBody) -> SwarmVolumes:
+        """A row for each node on which a path has data."""
+        if not 0 < len(body.paths) <= PATHS_MAX or not all(each[:1] == "/" and "\0" not in each for each in body.paths):
+            raise InvalidArgument(f"Paths: must be 1 to {PATHS_MAX} absolute paths")
+        view = await self._manager().current_view()
+        found, warnings = await self._inventories(view, [node.id for node in view.all(Node)], Query(paths=body.paths))
+        rows = [
+            SwarmVolume(name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver)
+            for node_id, paths in sorted(found.items())
+            for each in paths
+        ]
+        return SwarmVolumes(volumes=rows, warnings=warnings)
+
     async def _inventories(
-        self, view: View, node_ids: Sequence[str], *, sizes: bool
+        self, view: View, node_ids: Sequence[str], query: Query
     ) -> tuple[dict[str, list[VolumeInfo]], list[str]]:
         inventories, warnings, turns = {}, [], asyncio.Semaphore(LISTS_AT_ONCE)
 
         async def ask(node_id: str) -> None:
             try:
                 async with turns, asyncio.timeout(LIST_S):
-                    inventories[node_id] = (await self._ask(view, node_id, Query(sizes=sizes))).volumes
+                    inventories[node_id] = (await self._ask(view, node_id, query)).volumes
             except (ShoalError, TimeoutError) as error:
                 warnings.append(f"the list lacks volumes of node {node_name(view, node_id)}: {str(error) or 'timeout'}")
 

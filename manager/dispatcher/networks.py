@@ -31,7 +31,7 @@ from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
-from manager.labels.definitions import LOCAL, MESH, PROXY
+from manager.labels.definitions import DNS, LOCAL, MESH, PROXY, SELF
 from manager.spec import networks6
 from manager.spec.driveroptions import BETWEEN_HOSTS, inner_mtu
 from manager.spec.underlay import underlay
@@ -312,6 +312,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             local_only=mesh == LOCAL,
             http=route,
             isolated=isolated,
+            resolves_self=service is not None and service.spec.labels.get(DNS) == SELF,
         )
         entries[entry.key] = entry
     return entries

@@ -13,6 +13,7 @@ from api.types.swarm import PinnedImage, TaskSpec
 from api.types.volumesets import VolumeSet
 from manager.labels.canary import specs_in_use
 from manager.spec.peers import has_peer_channel
+from manager.stacks.history import kept_specs
 from manager.store.view import View
 from manager.volumes.membership import services_of
 
@@ -26,6 +27,12 @@ def templates(view: View) -> Iterator[TaskSpec]:
         for spec in (*specs_in_use(service), service.previous_spec):
             if spec is not None:
                 yield spec.task_template
+    yield from (spec.task_template for spec in kept_specs(view))
+
+
+def known_pin(view: View, image: str) -> PinnedImage | None:
+    """For an image that nodes keep for a service or a revision."""
+    return next((pin for each in templates(view) if (pin := each.pinned_image) and pin.id == image), None)
 
 
 def available(view: View) -> list[Node]:
@@ -96,7 +103,8 @@ def _had(task: Task, image: WantedImage) -> bool:
 def needed(view: View, node_id: str, request: NeededImagesRequest) -> NeededImages:
     """A node learns only about images that it has, and those that it has to keep."""
     specs, nodes = list(templates(view)), available(view)
-    pins = {tuple(pin.images): pin for each in specs if (pin := each.pinned_image) and node_id in keepers(pin, nodes)}
+    builds = {(pin.id, pin.name, pin.node_id): pin for each in specs if (pin := each.pinned_image)}
+    pins = {tuple(pin.images): pin for pin in builds.values() if node_id in keepers(pin, nodes)}
     specs += [task.spec for task in view.tasks_on_node(node_id) if not task.status.state.terminal]
     pinned = {image for each in specs if each.pinned_image is not None for image in each.pinned_image.images}
     references, names = {each.container_spec.image for each in specs if each.pinned_image is None}, set(request.names)

@@ -20,6 +20,9 @@ connection with a PROXY protocol header with the client's address."""
 LOCAL: Final = "local"
 PROXY: Final = "proxy"
 
+DNS: Final = "shoal.dns"
+"""On a service: with `self`, its names lead a task to itself until it is running."""
+SELF: Final = "self"
 
 FOLLOW: Final = "shoal.follow"
 """On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or
@@ -41,6 +44,12 @@ def check_volumes(labels: Mapping[str, str]) -> None:
     text = labels.get(VOLUMES)
     if text not in (None, STAY, PREFER, MOVE):
         raise InvalidArgument(f"label {VOLUMES}: {text!r} is not {STAY}, {PREFER} or {MOVE}")
+
+
+def check_dns(labels: Mapping[str, str]) -> None:
+    """Raises InvalidArgument for an unknown word."""
+    if labels.get(DNS, SELF) != SELF:
+        raise InvalidArgument(f"label {DNS}: {labels[DNS]!r} is not {SELF}")
 
 
 def volume_policy(labels: Mapping[str, str]) -> str:

@@ -15,7 +15,16 @@ from api.wire import httplabels, publishing, runoptions
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
-from manager.labels.definitions import MESH, REBALANCE, VOLUMES, check_mesh, check_volumes, moves_a_minute
+from manager.labels.definitions import (
+    DNS,
+    MESH,
+    REBALANCE,
+    VOLUMES,
+    check_dns,
+    check_mesh,
+    check_volumes,
+    moves_a_minute,
+)
 
 
 class ServiceLabel(NamedTuple):
@@ -30,6 +39,7 @@ class ServiceLabel(NamedTuple):
 SERVICE_LABELS: Final = (
     ServiceLabel(REBALANCE, lambda spec: moves_a_minute(spec.labels)),
     ServiceLabel(MESH, lambda spec: check_mesh(spec.labels)),
+    ServiceLabel(DNS, lambda spec: check_dns(spec.labels)),
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
     ServiceLabel(volumelabels.PREFIX, volumelabels.check, level=3),
     ServiceLabel(volumelabels.BACKUP, lambda spec: None, level=3),  # checked with the labels above

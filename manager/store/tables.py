@@ -10,6 +10,7 @@ import msgspec
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
+from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
 
 StoreObject: TypeAlias = (
@@ -24,6 +25,8 @@ StoreObject: TypeAlias = (
     | HttpConfig
     | HttpCertificate
     | VolumeSet
+    | StackLock
+    | StackRevision
 )
 
 
@@ -74,6 +77,8 @@ ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: att
 HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
 HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
 VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
+STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
+STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
 
 TABLES: Final = {
     table.name: table
@@ -89,6 +94,8 @@ TABLES: Final = {
         HTTP_CONFIG,
         HTTP_CERTIFICATES,
         VOLUME_SETS,
+        STACK_LOCKS,
+        STACK_REVISIONS,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

@@ -9,12 +9,26 @@ from typing import TypeVar
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
+from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
 from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
 
-T = TypeVar("T", Cluster, Node, Service, Task, SwarmNetwork, Attachment, HttpConfig, HttpCertificate, VolumeSet)
+T = TypeVar(
+    "T",
+    Cluster,
+    Node,
+    Service,
+    Task,
+    SwarmNetwork,
+    Attachment,
+    HttpConfig,
+    HttpCertificate,
+    VolumeSet,
+    StackLock,
+    StackRevision,
+)
 
 
 class View:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.errors import NotFound, Unavailable
 from api.types.objects import Task
 from api.types.secret import Dependency, Kind
-from api.types.swarm import ContainerSpec, FileTarget
+from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget
 from api.wire import templates
 from base.gotemplate import Record
 from worker.engine.containers.rootfs.secrets import SecretFile
@@ -65,7 +65,9 @@ class DependencyStore:
             if dependency.spec.templating is not None:
                 data = self._filled(task, f"{kind} {name}", data, hidden=kind == "secret")
             uid, gid = int(target.uid or 0), int(target.gid or 0)
-            found.append(SecretFile(target_path(kind, target), data, uid, gid, target.mode & 0o777))
+            found.append(
+                SecretFile(target_path(kind, target), data, uid, gid, target.mode & 0o777, target.mode == DIRECTORY)
+            )
         return found
 
     def _filled(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:

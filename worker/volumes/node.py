@@ -9,6 +9,7 @@ from pathlib import Path
 
 from api.errors import Internal, ShoalError, Upstream
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
+from worker.volumes import directories
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
 from worker.volumes.local import LocalVolumes
@@ -51,6 +52,9 @@ class NodeVolumes:
                     id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
                 )
                 return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
+            if query.paths:
+                found = await directories.with_data(query.paths)
+                return QueryResult(volumes=[VolumeInfo(name=path, driver="bind") for path in found])
             if query.repository is None:
                 return QueryResult(volumes=await self._volumes(sizes=query.sizes))
             if query.restore is not None:

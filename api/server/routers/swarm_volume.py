@@ -8,11 +8,21 @@ from typing import Protocol
 from aiohttp import web
 
 from api.server.http import Route, flag, read_json, reply, text
-from api.types.volumeviews import BackupBody, Restored, SnapshotView, SwarmVolumes, TransferBody, TransferView
+from api.types.volumeviews import (
+    BackupBody,
+    PathsBody,
+    Restored,
+    SnapshotView,
+    SwarmVolumes,
+    TransferBody,
+    TransferView,
+)
 
 
 class SwarmVolumeBackend(Protocol):
     async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
+
+    async def directories(self, body: PathsBody) -> SwarmVolumes: ...
 
     async def move(self, body: TransferBody) -> TransferView: ...
 
@@ -34,6 +44,9 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
 
     async def volumes(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).volumes(text(request, "service"), sizes=flag(request, "size")))
+
+    async def directories(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).directories(await read_json(request, PathsBody)))
 
     async def move(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).move(await read_json(request, TransferBody)))
@@ -58,6 +71,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
 
     return [
         Route("GET", "/swarm/volumes", volumes),
+        Route("POST", "/swarm/volumes/directories", directories),
         Route("POST", "/swarm/volumes/move", move),
         Route("POST", "/swarm/volumes/failover", failover),
         Route("POST", "/swarm/volumes/adopt", adopt),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
 
+from api.types.dataplane import OverlayTask
 from tests.support.overlay_state import service, task
 from worker.engine.networks.dns import protocol
 from worker.engine.networks.dns.index import NameIndex
@@ -68,3 +70,17 @@ def test_a_starting_task_has_its_own_names_but_gets_no_traffic() -> None:
     index.set_container(container("in", "net"))
     found = {name: index.find("in", name, "").addresses for name in ("a", "b", "web.4.t4", "tasks.web")}
     assert found == {"a": ["10.1.0.3"], "b": ["10.1.0.5"], "web.4.t4": ["10.1.0.4"], "tasks.web": ["10.1.0.3"]}
+
+
+def test_a_starting_task_finds_itself_under_the_names_of_its_service() -> None:
+    def found(*others: OverlayTask, labelled: bool = False, name: str = "WWW.net") -> Sequence[str] | None:
+        web = replace(service(*others), resolves_self=labelled)
+        index.set_service(SetService(web.key, web))
+        return index.find("own", name, "").addresses
+
+    index, starting = NameIndex(), replace(task(9, serving=False), pending=True)
+    index.set_container(container("own", "net"))
+    assert found(starting) == found(starting, task(3), labelled=True) == ["10.1.0.9"]
+    assert found(starting, task(3)) == found(task(9), labelled=True) == ["10.1.0.2"]
+    assert found(replace(starting, address="10.1.0.8"), labelled=True) == ["10.1.0.2"]
+    assert found(starting, task(3), labelled=True, name="tasks.web") == ["10.1.0.3"]

@@ -13,12 +13,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from api.errors import Conflict
+from api.errors import Conflict, InvalidArgument
 from base import faultpoint
 from base.offload import Pool
 from base.supervise import to_its_end
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.rootfs import archives
 from worker.engine.idmap import IdMap
 from worker.engine.remap import Remap
 from worker.engine.runtime.spec import Mount
@@ -35,6 +36,8 @@ class SecretFile:
     uid: int = 0
     gid: int = 0
     mode: int = 0o444
+    is_archive: bool = False
+    """The data is unpacked, and has its own owners and modes."""
 
 
 Source = Callable[[str], Awaitable[Sequence[SecretFile]]]
@@ -80,16 +83,29 @@ def _lay_out(location: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mo
     mounts.mount("ramfs", location, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
     found = []
     for number, file in enumerate(files):
-        path = location / str(number)
-        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        with os.fdopen(fd, "wb") as opened:
-            opened.write(file.data)
-            os.fchown(fd, *ids.outside(file.uid, file.gid))
-            os.fchmod(fd, file.mode)
+        path = (_unpack if file.is_archive else _write)(location / str(number), file, ids)
         found.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
     mounts.mount("ramfs", location, None, mounts.MS_REMOUNT | mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV)
     faultpoint.reach("files.handed")
     return found
+
+
+def _write(path: Path, file: SecretFile, ids: IdMap) -> Path:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with os.fdopen(fd, "wb") as opened:
+        opened.write(file.data)
+        os.fchown(fd, *ids.outside(file.uid, file.gid))
+        os.fchmod(fd, file.mode)
+    return path
+
+
+def _unpack(path: Path, file: SecretFile, ids: IdMap) -> Path:
+    try:
+        return archives.unpack(file.data, path, ids)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"cannot mount a secret or config as the directory {file.target}: {error.message}"
+        ) from None
 
 
 def take_away(path: Path) -> None:

@@ -62,7 +62,7 @@ class NameIndex:
         known: list[str] | None = None
         for endpoint in _overlays(sandbox):
             for wanted in dict.fromkeys((name, name.removesuffix("." + endpoint.network_name.lower()))):
-                found = self._swarm.lookup(endpoint.network_id, wanted)
+                found = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address)
                 if found:
                     return found
                 known = known if found is None else found

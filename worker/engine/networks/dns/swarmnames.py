@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.types.dataplane import OverlayService
+from api.types.dataplane import OverlayService, OverlayTask
 from worker.engine.networks.overlay.state import addresses_of, balanced
 
 _SHORT_ID = 12
@@ -17,12 +17,17 @@ class OverlayNames:
         self._forward: dict[tuple[str, str], dict[str, list[str]]] = {}
         """(network id, name) to addresses by the object that has them."""
         self._backward: dict[tuple[str, str], str] = {}
+        self._own: dict[tuple[str, str], tuple[set[str], list[str]]] = {}
+        """(network id, address) of a starting task to the names that lead to itself, and its addresses."""
 
     def add(self, service: OverlayService) -> None:
         for name, addresses in _names(service):
             self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
         for address, name in _reverse(service):
             self._backward[service.network_id, address] = name
+        for task in _starting(service):
+            names = {name.lower() for name in (service.name, *service.aliases)}
+            self._own[service.network_id, task.address] = names, addresses_of(task)
 
     def remove(self, service: OverlayService) -> None:
         for name, _ in _names(service):
@@ -32,14 +37,27 @@ class OverlayNames:
                 self._forward.pop((service.network_id, name), None)
         for address, _ in _reverse(service):
             self._backward.pop((service.network_id, address), None)
+        for task in _starting(service):
+            self._own.pop((service.network_id, task.address), None)
 
-    def lookup(self, network_id: str, name: str) -> list[str] | None:
-        """Addresses of a name; [] if none of its tasks runs now; None for an unknown name."""
+    def lookup(self, network_id: str, name: str, asking: str = "") -> list[str] | None:
+        """Addresses of a name; [] if none of its tasks runs now; None for an unknown name. `asking`: the address of
+        the container that asks."""
+        if (own := self._own.get((network_id, asking))) is not None and name.lower() in own[0]:
+            return own[1]
         found = self._forward.get((network_id, name.lower()))
         return None if found is None else [address for addresses in found.values() for address in addresses]
 
     def reverse(self, network_id: str, address: str) -> str | None:
         return self._backward.get((network_id, address))
+
+
+def _starting(service: OverlayService) -> list[OverlayTask]:
+    """The tasks that find themselves under the service's names: a health check or a listener may use them. While
+    other tasks serve, a new one may want to join them by these names, so that takes a label."""
+    if not service.name or (not service.resolves_self and any(task.serving for task in service.tasks)):
+        return []
+    return [task for task in service.tasks if task.pending and not task.serving]
 
 
 def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:

@@ -1,0 +1,75 @@
+"""The lock and the history of a stack's deployments (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from api.server.backends import ImagePinner
+from api.server.http import Route, empty, flag, read_json, reply, text
+from api.types.stacks import LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
+from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
+
+
+class StackBackend(Protocol):
+    async def lock(self, stack: str, body: LockBody) -> None: ...
+
+    async def unlock(self, stack: str, token: str) -> None: ...
+
+    async def begin(self, stack: str, body: RevisionBody) -> int: ...
+
+    async def finish(self, stack: str, body: ResultBody) -> int: ...
+
+    async def clear(self, stack: str) -> None: ...
+
+    async def history(self, stack: str, *, specs: bool) -> StackHistory: ...
+
+
+def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Route]:
+    """The routes of this area. `backend` fails on a node that is no manager."""
+
+    async def lock(request: web.Request) -> web.StreamResponse:
+        await backend().lock(request.match_info["name"], await read_json(request, LockBody))
+        return empty()
+
+    async def unlock(request: web.Request) -> web.StreamResponse:
+        await backend().unlock(request.match_info["name"], text(request, "token"))
+        return empty()
+
+    async def begin(request: web.Request) -> web.StreamResponse:
+        stacks, body = backend(), await read_json(request, RevisionBody)
+        body.services = [await _pinned(images, spec) for spec in body.services]
+        number = await stacks.begin(request.match_info["name"], body)
+        for spec in body.services:
+            await images.stored(spec)
+        return reply(request, RevisionNumber(number=number), status=201)
+
+    async def finish(request: web.Request) -> web.StreamResponse:
+        number = await backend().finish(request.match_info["name"], await read_json(request, ResultBody))
+        return reply(request, RevisionNumber(number=number))
+
+    async def history(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend().history(request.match_info["name"], specs=flag(request, "specs")))
+
+    async def clear(request: web.Request) -> web.StreamResponse:
+        await backend().clear(request.match_info["name"])
+        return empty()
+
+    return [
+        Route("POST", "/swarm/stacks/{name}/lock", lock),
+        Route("DELETE", "/swarm/stacks/{name}/lock", unlock),
+        Route("GET", "/swarm/stacks/{name}/revisions", history),
+        Route("POST", "/swarm/stacks/{name}/revisions", begin),
+        Route("DELETE", "/swarm/stacks/{name}/revisions", clear),
+        Route("POST", "/swarm/stacks/{name}/result", finish),
+    ]
+
+
+async def _pinned(images: ImagePinner, spec: ServiceSpec) -> ServiceSpec:
+    """Only the manager chooses pins, whatever the client has sent."""
+    if IMAGE_ID_LABEL in spec.task_template.container_spec.labels:
+        return (await images.pin(spec, None, "", local=True))[0]
+    return replace(spec, task_template=replace(spec.task_template, pinned_image=None))

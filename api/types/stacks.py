@@ -1,0 +1,115 @@
+"""The lock and the history of a stack's deployments: stored records, and the bodies of `/swarm/stacks`."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from api.types.base import Api, Record
+from api.types.objects import Meta
+from api.types.swarm import ServiceSpec
+
+STACK_LABEL: Final = "com.docker.stack.namespace"
+ONE_OFF_LABEL: Final = "com.docker.compose.oneoff"
+"""On the temporary services of `shoal run`."""
+LOCK_S: Final = 30
+"""A lock expires this long after its last renewal."""
+
+
+class Result(enum.StrEnum):
+    RUNNING = "running"
+    INTERRUPTED = "interrupted"
+    """Its client has gone without reporting a result."""
+    SUCCEEDED = "succeeded"
+    SUBMITTED = "submitted"
+    """Its client did not wait for the rollout."""
+    FAILED = "failed"
+    REVERTED = "reverted"
+    """It failed, and `--atomic` restored the earlier services."""
+    FOUND = "found"
+    """Not a deployment: the services as a deployment found them, after other commands had created or changed them."""
+
+    @property
+    def is_good(self) -> bool:
+        """Whether a rollback without a number may choose the revision."""
+        return self in (Result.SUCCEEDED, Result.SUBMITTED, Result.FOUND)
+
+
+class StackLock(Record, frozen=True, kw_only=True):
+    id: str
+    """The stack's name."""
+    meta: Meta = Meta()
+    token: str
+    """Chosen by the holder, so that it can repeat a request whose response was lost."""
+    holder: str = ""
+    since: int = 0
+    expires_at: int = 0
+    revision: int = 0
+    """The revision that the holder has begun."""
+
+
+class StackRevision(Record, frozen=True, kw_only=True):
+    id: str
+    meta: Meta = Meta()
+    stack: str
+    number: int
+    time: int = 0
+    user: str = ""
+    commit: str = ""
+    rollback_to: int = 0
+    result: Result = Result.RUNNING
+    services: list[ServiceSpec] = []
+    """All of the stack, with their pinned images, and with networks by name."""
+    size: int = 0
+    """Of `services`, in bytes."""
+
+
+class LockBody(Api, kw_only=True):
+    token: str = ""
+    holder: str = ""
+    renew: bool = False
+    """Fail if the stack has had another holder since the last request."""
+
+
+class RevisionBody(Api, kw_only=True):
+    token: str = ""
+    commit: str = ""
+    rollback_to: int = 0
+    services: list[ServiceSpec] = []
+    """Those that the deployment creates or updates."""
+    removed: list[str] = []
+
+
+class ResultBody(Api, kw_only=True):
+    token: str = ""
+    result: str = ""
+
+
+class RevisionNumber(Api, kw_only=True):
+    number: int = 0
+    """0: the deployment has changed nothing, and is not kept."""
+
+
+class LockView(Api, kw_only=True):
+    holder: str
+    since: str
+    expires_at: str
+
+
+class RevisionView(Api, kw_only=True):
+    number: int
+    time: str
+    user: str = ""
+    commit: str = ""
+    rollback_to: int = 0
+    result: Result
+    changed: list[str] = []
+    """The services that differ from the good revision before it."""
+    services: list[ServiceSpec] = []
+    """Only on request."""
+
+
+class StackHistory(Api, kw_only=True):
+    lock: LockView | None = None
+    revisions: list[RevisionView] = []
+    """The oldest first."""

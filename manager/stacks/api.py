@@ -1,0 +1,93 @@
+"""Serves `/swarm/stacks` on any manager: checks requests, reads here, and writes at the leader."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from api.errors import InvalidArgument
+from api.types.levels import HISTORY_LEVEL, Need
+from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
+from api.types.swarm import ServiceSpec
+from base.clock import rfc3339nano
+from manager import operations as ops
+from manager.controlapi.control import Leader
+from manager.controlapi.featurelevel import check_level
+from manager.stacks import history, locks
+from manager.store.store import Store
+
+TEXT_MAX: Final = 200
+_REPORTED: Final = (Result.SUCCEEDED, Result.SUBMITTED, Result.FAILED, Result.REVERTED)
+
+
+class StackApi:
+    """Satisfies `api.server.routers.stacks.StackBackend`."""
+
+    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
+        self._store, self._leader, self._node_id = store, leader, node_id
+
+    async def _execute(self, stack: str, operation: ops.Operation) -> Any:
+        if not re.fullmatch(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{TEXT_MAX}}}", stack):
+            raise InvalidArgument(f"invalid stack name {stack[:TEXT_MAX]!r}")
+        check_level(self._store.view(), Need(HISTORY_LEVEL, "locks and history of stacks"), self._node_id)
+        return await self._leader.execute(operation)
+
+    async def lock(self, stack: str, body: LockBody) -> None:
+        if not body.token or not (body.holder or body.renew):
+            raise InvalidArgument("a lock needs a Token and a Holder")
+        token, holder = _checked("Token", body.token), _checked("Holder", body.holder)
+        await self._execute(stack, ops.LockStack(stack=stack, token=token, holder=holder, renew=body.renew))
+
+    async def unlock(self, stack: str, token: str) -> None:
+        await self._execute(stack, ops.UnlockStack(stack=stack, token=token))
+
+    async def begin(self, stack: str, body: RevisionBody) -> int:
+        operation = ops.BeginRevision(
+            stack=stack,
+            token=body.token,
+            commit=_checked("Commit", body.commit),
+            rollback_to=body.rollback_to,
+            services=history.with_services(history.new(stack, 0, 0, Result.RUNNING), body.services).services,
+            removed=body.removed,
+        )
+        return int(await self._execute(stack, operation))
+
+    async def finish(self, stack: str, body: ResultBody) -> int:
+        if body.result not in _REPORTED:
+            raise InvalidArgument(f"Result: must be one of {', '.join(_REPORTED)}")
+        operation = ops.FinishRevision(stack=stack, token=body.token, result=Result(body.result))
+        return int(await self._execute(stack, operation))
+
+    async def clear(self, stack: str) -> None:
+        await self._execute(stack, ops.ClearHistory(stack=stack))
+
+    async def history(self, stack: str, *, specs: bool) -> StackHistory:
+        await self._leader.read_barrier()
+        view, found = self._store.view(), StackHistory()
+        if (lock := locks.live(view, stack, self._store.clock.now_ns())) is not None:
+            found.lock = LockView(
+                holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
+            )
+        before: list[ServiceSpec] = []
+        for each in history.of_stack(view, stack):
+            left = each.result is Result.RUNNING and (lock is None or lock.revision != each.number)
+            found.revisions.append(
+                RevisionView(
+                    number=each.number,
+                    time=rfc3339nano(each.time),
+                    user=each.user,
+                    commit=each.commit,
+                    rollback_to=each.rollback_to,
+                    result=Result.INTERRUPTED if left else each.result,
+                    changed=history.changed(before, each.services),
+                    services=each.services if specs else [],
+                )
+            )
+            before = each.services if each.result.is_good else before
+        return found
+
+
+def _checked(field: str, text: str) -> str:
+    if len(text) > TEXT_MAX or not text.isprintable():
+        raise InvalidArgument(f"{field}: must be at most {TEXT_MAX} printable characters")
+    return text

@@ -1,0 +1,108 @@
+"""What a revision contains, and which revisions are kept. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from api.types.objects import Service, SwarmNetwork
+from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, Result, StackRevision
+from api.types.swarm import ServiceMode, ServiceSpec
+from base.clock import NS
+from manager.store.tables import encode
+from manager.store.view import View
+
+KEPT: Final = 10
+REVISION_BYTES_MAX: Final = 600_000
+"""One transaction may write two revisions."""
+TOTAL_BYTES_MAX: Final = 16_000_000
+"""Of all stacks. Only the newest and the last good revision of each existing stack may exceed it."""
+REMOVED_STACK_NS: Final = 7 * 24 * 3600 * NS
+
+
+def of_stack(view: View, stack: str) -> list[StackRevision]:
+    """The oldest first."""
+    return sorted((each for each in view.all(StackRevision) if each.stack == stack), key=lambda each: each.number)
+
+
+def present(view: View, stack: str) -> list[ServiceSpec]:
+    """The stack's services, as a revision stores them."""
+    specs = (each.spec for each in view.all(Service) if each.spec.labels.get(STACK_LABEL) == stack)
+    return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
+
+
+def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
+    attachments = [
+        each if (network := view.get(SwarmNetwork, each.target)) is None else replace(each, target=network.spec.name)
+        for each in spec.task_template.networks
+    ]
+    return replace(spec, task_template=replace(spec.task_template, networks=attachments))
+
+
+def new(stack: str, number: int, now: int, result: Result) -> StackRevision:
+    return StackRevision(id=f"{stack}/{number}", stack=stack, number=number, time=now, result=result)
+
+
+def with_services(revision: StackRevision, services: Sequence[ServiceSpec]) -> StackRevision:
+    """Raises InvalidArgument if they are too large."""
+    if (size := len(encode(services))) > REVISION_BYTES_MAX:
+        raise InvalidArgument(
+            f"the specs of {revision.stack} are too large for its history ({size} bytes, at most {REVISION_BYTES_MAX})"
+        )
+    return replace(revision, services=sorted(services, key=lambda each: each.name), size=size)
+
+
+def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevision]) -> bool:
+    """Whether other commands have created or changed the services, apart from scaling and restarts. What a failed
+    deployment has left is not worth returning to."""
+    if not services or not revisions:
+        return bool(services)
+    last = revisions[-1]
+    return last.result.is_good and bool(changed([*map(_unscaled, last.services)], [*map(_unscaled, services)]))
+
+
+def _unscaled(spec: ServiceSpec) -> ServiceSpec:
+    return replace(spec, mode=ServiceMode(), task_template=replace(spec.task_template, force_update=0))
+
+
+def changed(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:
+    old, now = ({spec.name: spec for spec in each} for each in (before, after))
+    return sorted(name for name in old.keys() | now.keys() if old.get(name) != now.get(name))
+
+
+def existing_stacks(view: View) -> set[str]:
+    return {service.spec.labels.get(STACK_LABEL, "") for service in view.all(Service)}
+
+
+def kept_specs(view: View) -> Iterator[ServiceSpec]:
+    """Those that a rollback can deploy. `docker stack rm` removes the networks and secrets that it would need."""
+    if revisions := view.all(StackRevision):
+        stacks = existing_stacks(view)
+        yield from (spec for each in revisions if each.stack in stacks for spec in each.services)
+
+
+def expired(revisions: Sequence[StackRevision], existing: set[str], now: int) -> list[StackRevision]:
+    """Of the revisions of all stacks, those to remove. `existing`: the stacks that have services or a deployment."""
+    stacks: dict[str, list[StackRevision]] = {}
+    for each in sorted(revisions, key=lambda each: -each.number):
+        stacks.setdefault(each.stack, []).append(each)
+    removed, optional, total = [], [], 0
+    for stack, own in stacks.items():
+        if stack not in existing and own[0].time < now - REMOVED_STACK_NS:
+            removed += own
+            continue
+        last_good = next((each for each in own if each.result.is_good), own[0])
+        needed = {own[0].number, last_good.number} if stack in existing else set()
+        others = [each for each in own if each.number not in needed]
+        room = KEPT + (own[0].result is Result.RUNNING) - len(needed)  # a running one may turn out to change nothing
+        removed += others[room:]
+        optional += others[:room]
+        total += sum(each.size for each in own) - sum(each.size for each in others[room:])
+    for each in sorted(optional, key=lambda each: (each.stack in existing, each.time, each.number)):
+        if total > TOTAL_BYTES_MAX:
+            removed.append(each)
+            total -= each.size
+    return removed

@@ -1,0 +1,51 @@
+"""One deployment of a stack at a time. Pure.
+
+An expired lock stays its holder's until another one takes it, so an election or a clock jump alone ends no deployment.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.stacks import LOCK_S, StackLock
+from base.clock import NS, rfc3339nano
+from manager.store.view import View
+
+ABANDONED_NS: Final = 3600 * NS
+
+
+def live(view: View, stack: str, now: int) -> StackLock | None:
+    """An expiry too far ahead was set by a wrong clock, and must not block the stack."""
+    lock = view.get(StackLock, stack)
+    return lock if lock is not None and now < lock.expires_at <= now + 10 * LOCK_S * NS else None
+
+
+def refuse_if_locked(view: View, stack: str, now: int) -> None:
+    if (lock := live(view, stack, now)) is not None:
+        raise Conflict(f"{lock.holder} has been deploying {stack} since {rfc3339nano(lock.since)[:19]}Z")
+
+
+def acquired(view: View, stack: str, token: str, holder: str, now: int) -> StackLock:
+    """Raises Conflict while another deployment has the lock."""
+    old = view.get(StackLock, stack)
+    if old is not None and old.token == token:
+        return renewed(view, stack, token, now)
+    refuse_if_locked(view, stack, now)
+    lock = StackLock(id=stack, token=token, holder=holder, since=now, expires_at=now + LOCK_S * NS)
+    return lock if old is None else replace(lock, meta=old.meta)
+
+
+def renewed(view: View, stack: str, token: str, now: int) -> StackLock:
+    """Raises Conflict if the lock is no longer this token's."""
+    lock = view.get(StackLock, stack)
+    if lock is None or lock.token != token:
+        successor = "another deployment" if lock is None else lock.holder
+        raise Conflict(f"this deployment's lock on {stack} has expired, and {successor} has taken over")
+    return replace(lock, expires_at=now + LOCK_S * NS)
+
+
+def abandoned(view: View, now: int) -> list[StackLock]:
+    return [lock for lock in view.all(StackLock) if lock.expires_at < now - ABANDONED_NS]

@@ -1,0 +1,106 @@
+"""The leader's operations on locks and revisions. A client may repeat each one after a lost response."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.stacks import Result, StackLock, StackRevision
+from manager import operations as ops
+from manager.stacks import history, locks
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+
+REMOVALS_MAX: Final = 200
+"""In one transaction. The next deployments remove the rest."""
+
+
+def handlers(store: Store) -> ops.Handlers:
+    async def run(change: Callable[[Any, Batch], object], operation: ops.Operation) -> object:
+        return await store.update(Component.CONTROL_API, partial(change, operation))
+
+    return {
+        ops.LockStack: partial(run, _lock),
+        ops.UnlockStack: partial(run, _unlock),
+        ops.BeginRevision: partial(run, _begin),
+        ops.FinishRevision: partial(run, _finish),
+        ops.ClearHistory: partial(run, _clear),
+    }
+
+
+def _lock(operation: ops.LockStack, batch: Batch) -> None:
+    if operation.renew:
+        batch.put(locks.renewed(batch.view, operation.stack, operation.token, batch.now))
+        return
+    batch.put(locks.acquired(batch.view, operation.stack, operation.token, operation.holder, batch.now))
+    for lock in locks.abandoned(batch.view, batch.now)[:REMOVALS_MAX]:
+        if lock.id != operation.stack:
+            batch.delete(lock)
+
+
+def _unlock(operation: ops.UnlockStack, batch: Batch) -> None:
+    lock = batch.view.get(StackLock, operation.stack)
+    if lock is not None and lock.token == operation.token:
+        batch.delete(lock)
+
+
+def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
+    stack, now = operation.stack, batch.now
+    lock = locks.renewed(batch.view, stack, operation.token, now)
+    if lock.revision:
+        return lock.revision
+    revisions, present = history.of_stack(batch.view, stack), history.present(batch.view, stack)
+    number, added = revisions[-1].number + 1 if revisions else 1, []
+    if history.is_unrecorded(present, revisions):
+        added.append(history.with_services(history.new(stack, number, now, Result.FOUND), present))
+        number += 1
+    planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
+    revision = history.with_services(history.new(stack, number, now, Result.RUNNING), list(planned.values()))
+    added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
+    batch.put(replace(lock, revision=number))
+    _store(batch, added)
+    return number
+
+
+def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
+    """A good revision gets the specs as the swarm has stored them. A failed one keeps those that were planned."""
+    lock = locks.renewed(batch.view, operation.stack, operation.token, batch.now)
+    if not lock.revision:
+        raise Conflict(f"this deployment of {operation.stack} has begun no revision")
+    revisions = history.of_stack(batch.view, operation.stack)
+    if not revisions or revisions[-1].number != lock.revision:
+        return 0
+    *earlier, revision = revisions
+    revision = replace(revision, result=operation.result)
+    if operation.result.is_good:
+        revision = history.with_services(revision, history.present(batch.view, operation.stack))
+        if earlier and earlier[-1].result.is_good and earlier[-1].services == revision.services:
+            batch.delete(revision)
+            return 0
+    _store(batch, [revision])
+    return revision.number
+
+
+def _store(batch: Batch, revisions: list[StackRevision]) -> None:
+    """Writes revisions of one stack, and removes those of any stack that are no longer kept."""
+    stored = batch.view.by_id(StackRevision)
+    after = {**stored, **{each.id: each for each in revisions}}
+    existing = history.existing_stacks(batch.view) | {lock.id for lock in batch.view.all(StackLock)}
+    written = {each.id for each in revisions}
+    for each in history.expired(list(after.values()), existing, batch.now)[:REMOVALS_MAX]:
+        if each.id not in written:
+            batch.delete(each)
+    for each in revisions:
+        batch.put(each)
+
+
+def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
+    locks.refuse_if_locked(batch.view, operation.stack, batch.now)
+    for revision in history.of_stack(batch.view, operation.stack):
+        batch.delete(revision)
+    if (lock := batch.view.get(StackLock, operation.stack)) is not None:
+        batch.delete(lock)

@@ -1,0 +1,165 @@
+"""The lock and the history of stacks, on real managers."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+import pytest_asyncio
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotSupported
+from api.types.imagetransfer import NeededImagesRequest
+from api.types.objects import Node
+from api.types.stacks import LOCK_S, STACK_LABEL, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
+from api.types.swarm import PinnedImage, ServiceSpec
+from base.clock import NS
+from manager.controlapi.featurelevel import check_joiner
+from manager.images import pins, placement
+from manager.stacks import history, locks
+from manager.stacks.api import StackApi
+from manager.store.store import Batch
+from manager.store.transitions import Component
+from tests.unit.manager.swarm import Host, Swarm, service_spec
+
+
+@pytest_asyncio.fixture
+async def swarm(tmp_path: Path) -> AsyncIterator[Swarm]:
+    async with Swarm(tmp_path) as found:
+        yield found
+
+
+def stacks(host: Host) -> StackApi:
+    assert host.manager is not None
+    return host.manager.stacks
+
+
+def web(version: int) -> ServiceSpec:
+    spec = replace(service_spec("shop_web", 0), labels={STACK_LABEL: "shop"})
+    return pins.with_pin(spec, PinnedImage(id=f"sha256:{version}", name="shop-web"))
+
+
+async def submit(swarm: Swarm, spec: ServiceSpec) -> None:
+    control = swarm.first.control()
+    if found := await control.list_services({}):
+        await control.update_service(spec.name, spec, found[0].meta.version)
+    else:
+        await control.create_service(spec)
+
+
+async def deploy(swarm: Swarm, version: int, result: str = "succeeded") -> int:
+    api = stacks(swarm.first)
+    await api.lock("shop", LockBody(token="t", holder="ann"))
+    body = RevisionBody(token="t", commit="abc", services=[web(version)])
+    assert await api.begin("shop", body) == await api.begin("shop", body), "a repeated request adds nothing"
+    if result == "succeeded":
+        await submit(swarm, web(version))
+    number = await api.finish("shop", ResultBody(token="t", result=result)) if result else 0
+    await api.unlock("shop", "t")
+    return number
+
+
+async def results(swarm: Swarm) -> dict[int, str]:
+    return {each.number: each.result for each in (await stacks(swarm.first).history("shop", specs=False)).revisions}
+
+
+async def expire(swarm: Swarm) -> None:
+    def change(batch: Batch) -> None:
+        batch.put(replace(batch.view.all(StackLock)[0], expires_at=batch.now))
+
+    await swarm.control_store().update(Component.CONTROL_API, change)
+
+
+async def test_a_lock_names_its_holder_on_every_manager_and_expires(swarm: Swarm) -> None:
+    first, second = stacks(swarm.first), stacks(await swarm.add_manager("m2"))
+    await first.lock("shop", LockBody(token="a", holder="ann"))
+    await second.lock("shop", LockBody(token="a", holder="ann"))
+    await second.unlock("shop", "b")
+    with pytest.raises(Conflict, match="ann has been deploying shop since 20"):
+        await second.lock("shop", LockBody(token="b", holder="bob"))
+    with pytest.raises(Conflict, match="ann has been deploying"):
+        await second.clear("shop")
+    await expire(swarm)
+    await first.lock("shop", LockBody(token="a", renew=True))
+    await expire(swarm)
+    await second.lock("shop", LockBody(token="b", holder="bob"))
+    with pytest.raises(Conflict, match="bob has taken over"):
+        await first.begin("shop", RevisionBody(token="a"))
+    await second.unlock("shop", "b")
+    with pytest.raises(Conflict, match="another deployment has taken over"):
+        await first.lock("shop", LockBody(token="a", renew=True))
+
+
+async def test_a_lock_from_a_wrong_clock_does_not_block_the_stack(swarm: Swarm) -> None:
+    await stacks(swarm.first).lock("shop", LockBody(token="a", holder="ann"))
+    view, now = swarm.control_store().view(), swarm.control_store().clock.now_ns()
+    assert [bool(locks.live(view, "shop", now + s * NS)) for s in (-86400, 0, LOCK_S + 1)] == [False, True, False]
+
+
+async def test_revisions_record_results_and_changes_by_other_commands(swarm: Swarm) -> None:
+    await submit(swarm, web(1))
+    assert await deploy(swarm, 2) == 2
+    assert await deploy(swarm, 2) == 0
+    await submit(swarm, replace(web(2), mode=service_spec(replicas=1).mode))
+    await deploy(swarm, 3, "failed")
+    await deploy(swarm, 4, "")
+    await deploy(swarm, 5)
+    await submit(swarm, web(6))
+    await deploy(swarm, 7)
+    revisions = (await stacks(swarm.first).history("shop", specs=True)).revisions
+    expected = ["found", "succeeded", "failed", "interrupted", "succeeded", "found", "succeeded"]
+    assert [each.result for each in revisions] == expected
+    assert [each.services[0].task_template.pinned_image.id for each in revisions] == [
+        f"sha256:{n}" for n in range(1, 8)
+    ]
+    assert (revisions[1].user, revisions[1].commit, revisions[1].changed) == ("ann", "abc", ["shop_web"])
+
+
+async def test_ten_revisions_and_their_images_are_kept_with_the_last_good_one(swarm: Swarm) -> None:
+    def needed() -> list[int]:
+        request = NeededImagesRequest(ids=[f"sha256:{n}" for n in range(30)])
+        found = placement.needed(swarm.control_store().view(), swarm.first.identity.node_id, request)
+        return sorted(int(each.partition(":")[2]) for each in found.ids)
+
+    for version in range(1, 13):
+        await deploy(swarm, version)
+    await deploy(swarm, 12)
+    assert list(await results(swarm)) == needed() == list(range(3, 13))
+    for version in range(13, 25):
+        await deploy(swarm, version, "failed")
+    assert list(await results(swarm)) == [12, *range(16, 25)]
+    await swarm.first.control().remove_service("shop_web")
+    assert needed() == []
+    with pytest.raises(NotSupported, match="stack_revisions"):
+        check_joiner(swarm.control_store().view(), 3)
+    await stacks(swarm.first).clear("shop")
+    check_joiner(swarm.control_store().view(), 3)
+
+
+def test_the_size_of_all_histories_is_bounded() -> None:
+    def revisions(stack: str, time: int) -> list[StackRevision]:
+        return [replace(history.new(stack, n, time + n, Result.SUCCEEDED), size=500_000) for n in range(1, 11)]
+
+    now, existing = history.REMOVED_STACK_NS + 100, {f"s{n}" for n in range(5)}
+    assert len(history.expired(revisions("old", 0) + revisions("recent", now), set(), now)) == 10
+    stored = [each for stack in (*existing, "removed") for each in revisions(stack, now)]
+    removed = history.expired(stored, existing, now)
+    kept = [each for each in stored if each not in removed]
+    assert sum(each.size for each in kept) == history.TOTAL_BYTES_MAX
+    assert {each.stack for each in kept if each.number == 10} == existing
+
+
+async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:
+    api = stacks(swarm.first)
+    for stack, holder in (("a/b", "ann"), ("shop", ""), ("shop", "\x1b[2J"), ("shop", "x" * 201)):
+        with pytest.raises(InvalidArgument):
+            await api.lock(stack, LockBody(token="t", holder=holder))
+    with pytest.raises(InvalidArgument, match="too large for its history"):
+        await api.begin("shop", RevisionBody(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
+    old = await swarm.add_manager("m2", voter=False)
+    old.description = replace(old.description, level=3)
+    old.start_agent()
+    await swarm.until(lambda: all(node.description for node in swarm.control_store().view().all(Node)))
+    with pytest.raises(NotSupported, match="manager m2 runs a release without it"):
+        await api.lock("shop", LockBody(token="t", holder="ann"))

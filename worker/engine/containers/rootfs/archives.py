@@ -1,0 +1,36 @@
+"""Unpacks a secret or config that is mounted as a directory (`api.types.swarm.DIRECTORY`)."""
+
+from __future__ import annotations
+
+import io
+import os
+import zlib
+from pathlib import Path
+
+from api.errors import InvalidArgument
+from api.types.swarm import DIRECTORY_BYTES_MAX, DIRECTORY_TOP
+from worker.engine.files.extract import ExtractOptions, extract
+from worker.engine.idmap import IdMap
+
+
+def unpack(data: bytes, location: Path, ids: IdMap) -> Path:
+    """Creates `location`, and returns the directory to mount. Raises InvalidArgument."""
+    inflater = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    try:
+        archive = inflater.decompress(data, DIRECTORY_BYTES_MAX + 1)
+    except zlib.error:
+        raise InvalidArgument("it is not a tar archive compressed with gzip") from None
+    if len(archive) > DIRECTORY_BYTES_MAX or not inflater.eof:
+        raise InvalidArgument(f"it is truncated, or unpacks to more than {DIRECTORY_BYTES_MAX} bytes")
+    location.mkdir()
+    root = os.open(location, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        written = extract(io.BytesIO(archive), root, ExtractOptions(ids=ids, may_fill=True)).bytes
+    finally:
+        os.close(root)
+    if written > DIRECTORY_BYTES_MAX:
+        raise InvalidArgument(f"its sparse files have more than {DIRECTORY_BYTES_MAX} bytes")
+    top = location / DIRECTORY_TOP
+    if top.is_symlink() or not top.is_dir():
+        raise InvalidArgument(f"it has no directory {DIRECTORY_TOP}")
+    return top
