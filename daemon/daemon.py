@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -52,13 +52,14 @@ from base.supervise import OnFailure
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
 from daemon.background import Background
-from daemon.config.settings import Config, reloaded
+from daemon.config.settings import Config
 from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
 from daemon.listeners import forget_sockets, listen, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
+from daemon.reloading import LiveSettings
 from daemon.selftest import SelfTest
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
@@ -84,13 +85,16 @@ def _names_here() -> set[str]:
 class Daemon:
     """One per process."""
 
-    def __init__(self, config: Config, sockets: Sequence[socket.socket] = ()) -> None:
-        """`sockets`: opened by the service manager for this daemon."""
+    def __init__(
+        self, config: Config, read_config: Callable[[], Config], sockets: Sequence[socket.socket] = ()
+    ) -> None:
+        """`read_config`: loads the settings again. `sockets`: opened by the service manager for this daemon."""
         self._sockets = sockets
         clock = SystemClock()
         self._config = config
         self._engine = Engine(config, clock, unix_path(config, sockets))
-        self._system = System(config, self._engine, clock, lambda: self._swarm.info())
+        self._settings = LiveSettings(config, read_config)
+        self._system = System(self._settings, self._engine, clock, lambda: self._swarm.info())
         judges = config.authorization_plugins
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
@@ -132,7 +136,7 @@ class Daemon:
             *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
             *background.routes(Background(config.exec_root)),
-            *settings.routes(self._system.pending_settings),
+            *settings.routes(lambda: [*self._settings.compare(), *self._system.setting_problems()]),
             *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
@@ -186,6 +190,8 @@ class Daemon:
                 self._swarm_wide_app if self._config.swarm_wide_api else self._app, self._config, self._sockets
             )
             await listen_swarm_wide(self._swarm_wide_app, self._config, self._sockets, stack)
+            for problem in self._system.setting_problems():
+                log.warning("%s", problem)
             self._gc.start()
             stack.push_async_callback(self._gc.close)
             stack.callback(forget_sockets, self._config, self._sockets)
@@ -209,15 +215,13 @@ class Daemon:
         server.start(await open_sockets(address, port), {"names": sorted(self._called)})
         log.info("metrics address=%s", self._config.metrics_addr)
 
-    def reload(self, read: Config) -> None:
+    def reload(self) -> None:
         """Take over settings changeable without a restart; the log names the others."""
-        self._config, waiting = reloaded(self._config, read)
-        logsetup.set_level(self._config.log_level)
-        self._engine.reload(self._config)
-        self._system.reload(self._config, waiting)
-        log.info("configuration reloaded")
-        if waiting:
-            log.warning("changed settings need a restart to take effect settings=%s", ",".join(waiting))
+        if self._settings.reload():
+            self._config = self._settings.config
+            logsetup.set_level(self._config.log_level)
+            self._engine.reload(self._config)
+            self._system.reload()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Until `stop` is set."""

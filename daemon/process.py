@@ -53,6 +53,8 @@ def run(words: Sequence[str]) -> int:
             from daemon import validation  # late: a start makes these checks as it goes
 
             validation.check(config)
+            for warning in validation.warnings(config):
+                print(f"WARNING: {warning}")
     except ShoalError as error:
         for line in error.message.splitlines():
             print(f"shoald: {line}", file=sys.stderr)
@@ -120,16 +122,8 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         loop.add_signal_handler(number, stop.set)
     fatal: list[str] = []
     exit_handlers.extend([fatal.append, lambda _: stop.set()])
-    daemon = Daemon(config, manager.sockets)
+    daemon = Daemon(config, partial(daemon_config.load, words), manager.sockets)
     crash_at, failing = _crash_at(), os.environ.get(faultpoint.FAILING, "")
-
-    def reload() -> None:
-        try:
-            daemon.reload(remapped(daemon_config.load(words)))
-        except ShoalError as error:
-            log.error(
-                "failed to reload the configuration, keeping the old one error=%s", error.message.replace("\n", "; ")
-            )
 
     def dump_stacks() -> None:
         log.warning("wrote a stack dump path=%s", stackdump.write(config.exec_root))
@@ -143,7 +137,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
     try:
         loop.add_signal_handler(signal.SIGHUP, _nothing)  # an early SIGHUP does not end the daemon
         await daemon.start_up()
-        loop.add_signal_handler(signal.SIGHUP, reload)
+        loop.add_signal_handler(signal.SIGHUP, daemon.reload)
         faultpoint.arm(crash_at)
         faultpoint.fail_writes(failing)
         log.info("daemon ready data_root=%s", config.data_root)
@@ -209,18 +203,28 @@ def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
         if not diskerrors.fails(error) or not config.data_root.is_dir():
             raise Internal(f"{config.data_root}: {error}") from error
         log.error("%s: running containers are still managed, but nothing can be created", diskerrors.describe(error))
-    config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
+    with _failure_of("exec-root"):
+        config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     with contextlib.ExitStack() as stack:
         for path in sorted({root, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`
             _take(stack.enter_context(_lock_file(path / "lock")), config)
         if config.pidfile is not None:
-            config.pidfile.parent.mkdir(parents=True, exist_ok=True)
-            config.pidfile.write_text(f"{os.getpid()}\n")
+            with _failure_of("pidfile"):
+                config.pidfile.parent.mkdir(parents=True, exist_ok=True)
+                config.pidfile.write_text(f"{os.getpid()}\n")
         try:
             yield
         finally:
             if config.pidfile is not None:
                 config.pidfile.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _failure_of(setting: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise Internal(f"{setting}: {error}") from error
 
 
 def _lock_file(path: Path) -> TextIO:

@@ -10,7 +10,7 @@ import os
 import platform
 import socket
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import UNSET
@@ -37,9 +37,10 @@ from api.wire.architectures import architecture_of
 from api.wire.hosts import split_host
 from base import cpus, smallfiles, taskhealth
 from base.clock import Clock, rfc3339nano
-from daemon import VERSION
+from daemon import VERSION, validation
 from daemon.config.settings import Config
 from daemon.engine import Engine
+from daemon.reloading import LiveSettings
 from daemon.version import commit, with_commit
 from worker.agent.description import MEMINFO, describe, memory_bytes
 from worker.engine.events.bus import Subscription
@@ -56,8 +57,9 @@ NETWORK_DRIVERS = ("bridge", "host", "macvlan", "null", "overlay")
 class System:
     """Satisfies `api.server.routers.system.SystemBackend`."""
 
-    def __init__(self, config: Config, engine: Engine, clock: Clock, swarm: Callable[[], SwarmInfo]) -> None:
-        self._config = config
+    def __init__(self, settings: LiveSettings, engine: Engine, clock: Clock, swarm: Callable[[], SwarmInfo]) -> None:
+        self._settings = settings
+        self._config = config = settings.config
         self._engine = engine
         self._clock = clock
         self._swarm = swarm
@@ -67,7 +69,6 @@ class System:
         self._filesystem = _filesystem(config.data_root)
         self._runtime_version = _program_version(config.runtime)
         self._commit = commit()
-        self._waiting: Sequence[str] = ()
 
     def version(self) -> VersionInfo:
         found = VersionInfo(
@@ -178,7 +179,7 @@ class System:
             warnings=[
                 *_warnings(self._config, self._host),
                 *(swarm.warnings or ()),
-                *(f"WARNING: {text}" for text in self.pending_settings()),
+                *(f"WARNING: {text}" for text in (*self._settings.pending, *self.setting_problems())),
                 *(f"WARNING: {each.message}" for each in taskhealth.problems()),
             ],
             default_address_pools=[
@@ -189,10 +190,10 @@ class System:
             swarm=swarm,
         )
 
-    def pending_settings(self) -> list[str]:
-        """A sentence for each changed setting that is not in force."""
+    def setting_problems(self) -> list[str]:
+        """A sentence for each setting of the start that fails or is not in force."""
         return [
-            *(f"the changed setting {name.replace('_', '-')} waits for a restart of shoald" for name in self._waiting),
+            *validation.warnings(self._config, self._engine.finder),
             *(
                 f"the default bridge does not match the setting {name}, which waits for a start of shoald with no "
                 "container on that bridge"
@@ -200,10 +201,9 @@ class System:
             ),
         ]
 
-    def reload(self, config: Config, waiting: Sequence[str]) -> None:
-        """Describe the daemon by `config` from now on, and publish the reload. `waiting`: the fields of `Config` whose
-        change needs a restart."""
-        self._config, self._waiting = config, waiting
+    def reload(self) -> None:
+        """Describe the daemon by the reloaded settings from now on, and publish the reload."""
+        self._config = config = self._settings.config
         self._engine.events.publish("daemon", "reload", self._id, _reload_attributes(config))
 
     def events(

@@ -1,33 +1,58 @@
-"""The checks of `shoald --validate` that depend on this host. A start fails on the same settings."""
+"""The checks of `shoald --validate` that depend on this host. A start fails on the settings that `check` refuses. It
+succeeds with those that `warnings` names, which fail only when they are used."""
 
 from __future__ import annotations
 
 import errno
 import grp
+import os
 import shutil
 import socket
+from collections.abc import Callable, Iterable
+from functools import partial
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from api.errors import InvalidArgument, ShoalError
+from api.errors import InvalidArgument, NotFound, ShoalError
 from api.server import tls
 from api.types.container import LogConfig
+from api.types.network import NetworkCreate
 from api.wire.hosts import split_host
-from daemon.config.networking import networking
+from api.wire.ipam import AddressPools
+from daemon.config.networking import named, networking
 from daemon.config.settings import Config
-from worker.engine.logs.drivers.options import check_files, log_config
+from worker.engine.containers.config.hostconfig import check_cgroup_parent
+from worker.engine.logs.drivers.options import DRIVERS, check_files, log_config
+from worker.engine.networks import macvlan
+from worker.engine.networks.store import NetworkStore
+from worker.engine.pluginclient.finder import Finder
+from worker.engine.pluginclient.protocol import LOG
+from worker.engine.runtime.runtime import check_exec_root
 
 
 def check(config: Config) -> None:
     """Raises InvalidArgument with a line for each setting that cannot work here."""
-    problems = []
-    for each in (_group, _pidfile, _bridge, _runtime, _log_options, _tls, _listeners):
+    checks = (_group, _roots, _pidfile, _cgroup_parent, _bridge, _gateway, _runtime, _log_options, _tls, _listeners)
+    if problems := _failures(config, checks):
+        raise InvalidArgument("\n".join(problems))
+
+
+def warnings(config: Config, plugins: Finder | None = None) -> list[str]:
+    """A sentence for each setting that will fail when it is used. `plugins`: those of the running daemon."""
+    found = _failures(config, (partial(_log_driver, plugins), _network_options, _binding_address, _swarm_root_ca))
+    if plugins is None and _has_gateway_without_subnet(config):
+        found.append("default-gateway: the start fails if the default bridge gets another subnet; set bip as well")
+    return found
+
+
+def _failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> list[str]:
+    found = []
+    for each in checks:
         try:
             each(config)
         except ShoalError as error:
-            problems.append(error.message)
-    if problems:
-        raise InvalidArgument("\n".join(problems))
+            found.append(error.message)
+    return found
 
 
 def _group(config: Config) -> None:
@@ -38,9 +63,40 @@ def _group(config: Config) -> None:
         raise InvalidArgument(f"group: {config.group} does not exist") from None
 
 
+def _roots(config: Config) -> None:
+    _check_directory("data-root", config.data_root)
+    _check_directory("exec-root", config.exec_root)
+    check_exec_root(config.exec_root)
+
+
 def _pidfile(config: Config) -> None:
-    if config.pidfile is not None and config.pidfile.is_dir():
-        raise InvalidArgument(f"pidfile: {config.pidfile} is a directory")
+    if config.pidfile is not None:
+        _check_directory("pidfile", config.pidfile.parent)
+        if os.path.isdir(config.pidfile):
+            raise InvalidArgument(f"pidfile: {config.pidfile} is a directory")
+
+
+def _check_directory(key: str, path: Path) -> None:
+    """Of a directory that the daemon creates if it is missing, and writes to."""
+    existing = next(each for each in (path, *path.parents) if os.path.lexists(each))
+    if not os.path.isdir(existing):
+        raise InvalidArgument(f"{key}: {existing} is not a directory")
+    if existing.resolve().parts[1:2] in (("proc",), ("sys",)):
+        raise InvalidArgument(f"{key}: no file can be created in {path}")
+
+
+def _cgroup_parent(config: Config) -> None:
+    with named("cgroup-parent"):
+        check_cgroup_parent(config.cgroup_parent)
+
+
+def _has_gateway_without_subnet(config: Config) -> bool:
+    return bool(config.default_gateway) and not (config.bip or config.fixed_cidr or config.bridge)
+
+
+def _gateway(config: Config) -> None:
+    if _has_gateway_without_subnet(config) and not _of_default_bridge(config, config.default_gateway):
+        raise InvalidArgument(f"default-gateway: {config.default_gateway} is in no default address pool; set bip")
 
 
 def _bridge(config: Config) -> None:
@@ -55,7 +111,9 @@ def _runtime(config: Config) -> None:
 
 
 def _log_options(config: Config) -> None:
-    """Only a running daemon knows its plugins."""
+    """Only a running daemon knows the names of installed plugins."""
+    if not any(config.data_root.glob(f"{'*/' if config.userns_remap else ''}plugins/installed/*")):
+        _log_driver(None, config)
     try:
         check_files(log_config(LogConfig(type=config.log_driver, config=config.log_opts), find_plugin=lambda _: None))
     except ShoalError as error:
@@ -75,12 +133,47 @@ def _listeners(config: Config) -> None:
     for at, (key, host, port) in enumerate(wanted):
         if other := next((each[0] for each in wanted[:at] if port and each[1:] == (host, port)), None):
             raise InvalidArgument(f"{key}: {other} has the same address and port")
+        if _is_foreign(config, host):
+            raise InvalidArgument(f"{key}: {host} is not an address of this host")
+
+
+def _log_driver(plugins: Finder | None, config: Config) -> None:
+    if config.log_driver and config.log_driver not in DRIVERS:
         try:
-            with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-                probe.bind((host, 0))
-        except OSError as error:
-            if error.errno == errno.EADDRNOTAVAIL and not _of_default_bridge(config, host):
-                raise InvalidArgument(f"{key}: {host} is not an address of this host") from None
+            (plugins or Finder()).find(config.log_driver, LOG)
+        except NotFound:
+            raise InvalidArgument(
+                f"log-driver: {config.log_driver} is not built in, and must be an enabled plugin"
+            ) from None
+
+
+def _network_options(config: Config) -> None:
+    for driver, options in config.default_network_opts.items():
+        body = NetworkCreate(name="validation", driver=driver, options=options)
+        with named(f"default-network-opts: new {driver} networks fail"):
+            NetworkStore().plan(body, "0" * 64, 0, AddressPools(), (), macvlan.candidates(options))
+
+
+def _binding_address(config: Config) -> None:
+    if _is_foreign(config, config.ip):
+        raise InvalidArgument(f"ip: {config.ip} is not an address of this host, so containers cannot publish ports")
+
+
+def _swarm_root_ca(config: Config) -> None:
+    if config.swarm_root_ca is not None:
+        from ca.certificates import read_root  # late: a host without a swarm does not load `ca`
+
+        with named("swarm-root-ca: docker swarm init fails"):
+            read_root(config.swarm_root_ca)
+
+
+def _is_foreign(config: Config, host: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, 0))
+    except OSError as error:
+        return error.errno == errno.EADDRNOTAVAIL and not _of_default_bridge(config, host)
+    return False
 
 
 def _of_default_bridge(config: Config, host: str) -> bool:

@@ -12,6 +12,7 @@ from daemon.config.options import lowered
 from worker.engine.gc.policy import MARGIN_PERCENT, CacheRule, ImagePolicy
 
 _FILTERS = ("id", "parent", "type", "description", "inuse", "shared", "private")
+_LIMITS = ("ReservedSpace", "KeepStorage", "MaxUsedSpace", "MinFreeSpace")
 
 
 def take_image_policy(settings: dict[str, Any]) -> ImagePolicy:
@@ -34,6 +35,23 @@ def cache_rules(builder: Any) -> tuple[CacheRule, ...]:
         raise InvalidArgument("builder: gc: policy must be a list of objects")
     limits = _limits(gc, "default")
     return tuple(_rule(lowered(rule)) for rule in policy) or (CacheRule(limits if limits != CacheLimits() else None),)
+
+
+def unknown_keys(builder: Any) -> list[str]:
+    """A sentence for each key below `gc` that nothing reads."""
+    gc = next((value for key, value in builder.items() if key.lower() == "gc"), None)
+    if not isinstance(gc, dict):
+        return [] if gc is None else ["builder: gc: must be an object"]
+    policy = lowered(gc).get("policy")
+    objects = [(gc, ["enabled", "policy", *(f"default{name}" for name in _LIMITS)])]
+    of_rules = ["all", "filter", *(name[0].lower() + name[1:] for name in _LIMITS)]
+    objects += [(rule, of_rules) for rule in (policy if isinstance(policy, list) else ()) if isinstance(rule, dict)]
+    return [
+        f"builder: gc: unknown key {key!r}; use {', '.join(known)}"
+        for given, known in objects
+        for key in given
+        if key.lower() not in map(str.lower, known)
+    ]
 
 
 def _rule(rule: dict[str, Any]) -> CacheRule:

@@ -122,6 +122,8 @@ def _subnet(key: str, family: Callable[..., object], text: Any) -> str:
 def _peer_port(port: int) -> int:
     if not 0 <= port < 65536:
         raise InvalidArgument(f"swarm-peer-port: {port} is not a port")
+    if port == 2377:
+        raise InvalidArgument(f"swarm-peer-port: {port} is the managers' port")
     return port
 
 

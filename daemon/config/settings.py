@@ -163,8 +163,13 @@ def only_validate(argv: Sequence[str]) -> bool:
 def reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
     """After SIGHUP: the new settings, and the names of changed settings that wait for a restart."""
     changed = replace(present, **{name: getattr(read, name) for name in RELOADED})
-    waiting = [name for name in Config.__struct_fields__ if getattr(changed, name) != getattr(read, name)]
-    return changed, waiting
+    return changed, differences(changed, read)
+
+
+def differences(one: Config, other: Config) -> list[str]:
+    """The names of the fields that differ and have an effect."""
+    names = (name for name in Config.__struct_fields__ if name != "without_effect")
+    return [name for name in names if getattr(one, name) != getattr(other, name)]
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -244,7 +249,7 @@ def _read_builder(settings: dict[str, Any]) -> tuple[list[str], tuple[CacheRule,
     if not settings["builder"]:
         del settings["builder"]
     try:
-        return [], gc.cache_rules(builder)
+        return gc.unknown_keys(builder), gc.cache_rules(builder)
     except InvalidArgument as error:
         return [error.message], ()
 

@@ -75,7 +75,7 @@ def test_the_daemon_tells_what_it_is_doing(tmp_path: Path) -> None:
         path = Path(log.read_text().partition("stack dump path=")[2].split()[0])
         assert path.stat().st_mode & 0o777 == 0o600
         told = path.read_text()
-        assert "_serve (main.py:" in told
+        assert "_serve (process.py:" in told
         assert "thread MainThread" in told
 
 

@@ -62,6 +62,7 @@ def test_host_bits_in_fixed_cidr_and_cdi_turned_off(tmp_path: Path) -> None:
         ({"ipv6": True, "fixed-cidr-v6": "fe80::/64"}, "fixed-cidr-v6"),
         ({"ipv6": True, "bip6": "fd00:1::1/64", "fixed-cidr-v6": "fd00:2::/64"}, "fixed-cidr-v6"),
         ({"bip": "10.1.0.1/24", "default-gateway": "10.2.0.1"}, "default-gateway"),
+        ({"swarm-peer-port": 2377}, "swarm-peer-port"),
         ({"bridge": "a name that is too long"}, "bridge"),
     ],
 )
@@ -77,6 +78,13 @@ def test_settings_that_cannot_start_are_refused_by_validation(
     [
         ({"group": "no-such-group"}, "group"),
         ({"pidfile": "/tmp"}, "pidfile"),
+        ({"pidfile": "/proc/shoal.pid"}, "pidfile"),
+        ({"data-root": __file__}, "data-root"),
+        ({"exec-root": f"{__file__}/run"}, "exec-root"),
+        ({"exec-root": "/run/" + "x" * 80}, "exec-root"),
+        ({"cgroup-parent": "a\nb"}, "cgroup-parent"),
+        ({"default-gateway": "198.51.100.1"}, "default-gateway"),
+        ({"log-driver": "jsonfile", "data-root": "/absent"}, "log-driver"),
         ({"bridge": "lo"}, "bridge"),
         ({"runtimes": {"own": {"path": "/absent"}}, "default-runtime": "own"}, "default-runtime"),
         ({"log-opts": {"max-size": "ten"}}, "log-opts"),
@@ -93,12 +101,63 @@ def test_validation_refuses_what_cannot_start_on_this_host(
     assert key in capsys.readouterr().err
 
 
-def test_doctor_names_a_setting_that_waits_for_a_restart(tmp_path: Path) -> None:
-    with running(*flags(tmp_path, {})) as api:
-        flags(tmp_path, {"ip-masq": False})
+FAIL_LATER = {
+    "default-network-opts": {"bridge": {"com.docker.network.driver.mtu": "abc"}},
+    "ip": "192.0.2.1",
+    "swarm-root-ca": "/absent.pem",
+}
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [*FAIL_LATER.items(), ("default-gateway", "172.17.0.9"), ("builder", {"gc": {"defaultKeepStorge": "1GB"}})],
+)
+def test_validation_warns_of_what_starts_and_fails_later(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], key: str, value: Any
+) -> None:
+    assert main(["--validate", *flags(tmp_path, {key: value})]) == 0
+    warning, result = capsys.readouterr().out.splitlines()
+    assert (f": {key}: " in warning, result) == (True, "configuration OK")
+
+
+def test_an_unknown_log_driver_may_be_an_installed_plugin(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "plugins/installed/0123").mkdir(parents=True)
+    assert main(["--validate", *flags(tmp_path, {"log-driver": "loki", "data-root": str(tmp_path)})]) == 0
+    assert capsys.readouterr().out.startswith("WARNING: log-driver: loki is not built in")
+
+
+def test_validation_does_not_warn_of_what_works(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    mtu = {"com.docker.network.driver.mtu": "1400"}
+    options = {"bridge": mtu, "macvlan": {"parent": "eth9.10"}}
+    content = {"log-driver": "local", "default-network-opts": options, "ip": "127.0.0.1"}
+    assert main(["--validate", *flags(tmp_path, content)]) == 0
+    assert capsys.readouterr().out == "configuration OK\n"
+
+
+def test_a_pidfile_that_cannot_be_written_is_a_plain_error() -> None:
+    with pytest.raises(AssertionError, match="the daemon failed: pidfile: "), running("--pidfile=/proc/shoal.pid"):
+        pass
+
+
+def test_the_daemon_names_settings_that_fail_or_are_not_in_force(tmp_path: Path) -> None:
+    def warnings() -> list[str]:
+        return [each.removeprefix("WARNING: ") for each in api.at(NEWEST).ok("GET", "/info")["Warnings"]]
+
+    def reload(content: dict[str, Any], expected: str) -> None:
+        flags(tmp_path, FAIL_LATER | content)
         os.kill(api.pid, signal.SIGHUP)
-        until(lambda: "need a restart" in api.path.with_name("log").read_text(), timeout_s=20, what="the reload")
-        assert doctor(api)[1]["settings"] == ["warning: the changed setting ip-masq waits for a restart of shoald"]
+        until(lambda: any(expected in each for each in warnings()), timeout_s=20, what=expected)
+
+    with running(*flags(tmp_path, FAIL_LATER)) as api:
+        assert FAIL_LATER.keys() <= {each.partition(":")[0] for each in warnings()}
+        flags(tmp_path, FAIL_LATER | {"ip-masq": False, "labels": ["rack=1"]})
+        assert doctor(api)[1]["settings"][:2] == [
+            "warning: the changed setting labels waits for a reload (SIGHUP) of shoald",
+            "warning: the changed setting ip-masq waits for a restart of shoald",
+        ]
+        reload({"labels": ["no-value"]}, "the last reload failed")
+        reload({"ip-masq": False}, "ip-masq waits for a restart")
+        assert not [each for each in warnings() if "reload" in each]
 
 
 def test_the_runtime_runc_is_runc(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ import pytest
 import pytest_asyncio
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
+from base import taskhealth
 from base.supervise import alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
@@ -540,6 +541,7 @@ async def test_a_killed_monitor_ends_its_container_and_says_so(bench: Bench) -> 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runtime, "SILENT_MONITOR_S", 0.1)
+    monkeypatch.setattr(runtime, "ADOPT_S", 0.1)
 
 
 async def test_a_container_ends_although_its_monitor_hangs(impatient: None, bench: Bench) -> None:
@@ -549,6 +551,27 @@ async def test_a_container_ends_although_its_monitor_hangs(impatient: None, benc
     os.kill(process.pid, signal.SIGKILL)
     async with asyncio.timeout(30):
         assert (await process.wait()).error == "the container's monitor died"
+    await bench.runtime.delete(cid)
+
+
+async def test_a_container_is_adopted_although_its_monitor_hangs(
+    impatient: None, bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(taskhealth, "_unsupervised", {})
+    cid, before = await bench.create(["sleep", "60"])
+    await bench.runtime.start(cid)
+    await bench.runtime.close()
+    monitor = int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text())
+    os.kill(monitor, signal.SIGSTOP)
+    await bench.runtime.open()
+    async with asyncio.timeout(30):
+        adopted = await bench.runtime.adopt(cid, ProcessIO(), bench.exit_file(cid))
+        assert adopted is not None
+        assert (adopted.pid, adopted.ended) == (before.pid, False)
+        assert any(f"the monitor of container {cid[:12]}" in each.message for each in taskhealth.problems())
+        os.kill(monitor, signal.SIGCONT)
+        await bench.runtime.kill(cid, signal.SIGKILL)
+        assert (await adopted.wait()).code == 137
     await bench.runtime.delete(cid)
 
 

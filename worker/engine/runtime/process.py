@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import socket
+import struct
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -68,6 +69,8 @@ class MonitoredProcess(asyncio.Protocol):
         self._oom_pending = False
         self._oom_or_exit = asyncio.Event()
         self._pidfd = -1
+        self.silent = False
+        """The process was adopted without a response of its monitor, and none has come since."""
         self._first: MonitorStream | None = None
 
     # --- protocol ------------------------------------------------------------------------------------------------
@@ -77,6 +80,7 @@ class MonitoredProcess(asyncio.Protocol):
         self._transport.write(frames.frame(frames.CONTROL))
 
     def data_received(self, data: bytes) -> None:
+        self.silent = False
         for kind, payload in self._parser.feed(data):
             if kind == frames.LISTENING:
                 _resolve(self._listening, None)
@@ -107,6 +111,8 @@ class MonitoredProcess(asyncio.Protocol):
         _resolve(self._left, None)
 
     def _set_pid(self, pid: int) -> None:
+        if self.pid:  # adopted before the monitor responded
+            return
         self.pid = pid
         try:
             self._pidfd = pidfd_open(pid)
@@ -126,6 +132,24 @@ class MonitoredProcess(asyncio.Protocol):
     async def ready(self) -> str:
         """Wait until the process exists; returns the error, or ""."""
         return await asyncio.shield(self._ready)
+
+    def peer_pid(self) -> int:
+        """The monitor's pid according to the kernel; 0 once it has gone. Only for a connection to its socket."""
+        if self._transport is None or self._transport.is_closing():
+            return 0
+        credentials = self._transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+        return int(struct.unpack("3i", credentials)[0])
+
+    def adopt_silently(self, pid: int) -> bool:
+        """Take `pid` for the process without the monitor's word, if it is the monitor's child."""
+        try:
+            parent = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
+        except OSError:
+            return False
+        if parent and parent == self.peer_pid():
+            self._set_pid(pid)
+            self.silent = True
+        return self.silent
 
     def unresponsive_monitor(self) -> int:
         """The monitor's pid if the process has ended and the monitor has not collected it yet; otherwise 0."""
@@ -215,6 +239,8 @@ class MonitoredProcess(asyncio.Protocol):
             return first
         if self._exit.done():
             raise Conflict("the process has ended")
+        if self.silent:
+            raise Conflict("the monitor of the process does not respond")
         try:
             return await self._connect_stream()
         except OSError as error:

@@ -21,8 +21,8 @@ from typing import Any
 
 import msgspec
 
-from api.errors import Conflict, Internal, InvalidArgument, NotFound
-from base import faultpoint, smallfiles
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable
+from base import faultpoint, smallfiles, taskhealth
 from base.clock import Clock, SystemClock
 from base.supervise import OnFailure, TaskOwner, alongside, to_its_end
 from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Exit, Process, ProcessIO
@@ -38,6 +38,8 @@ from worker.engine.runtime.zygote_link import ZygoteLink
 log = logging.getLogger(__name__)
 
 SILENT_MONITOR_S = 20.0
+ADOPT_S = 3.0
+"""The daemon's start waits so long for a monitor whose process runs."""
 MAX_SOCKET_PATH = 107
 SHORT = 12
 LEAVE_SECONDS = 30.0
@@ -46,6 +48,12 @@ TAKE_BACK_SECONDS = 10.0
 """A creation that is called off has this time to end by itself. It may hang, as on a mount of a server that is away."""
 LOST_CODE = 255
 """The exit code for a dead monitor, whose true exit code is lost."""
+
+
+def check_exec_root(path: Path) -> None:
+    """Raises InvalidArgument if the sockets below it would have too long paths."""
+    if len(os.fsencode(path / "x" / ("x" * (2 * SHORT + 1)) / "console")) > MAX_SOCKET_PATH:
+        raise InvalidArgument(f"exec-root: {path} is too long a path for unix sockets")
 
 
 class MonitorRuntime:
@@ -87,9 +95,7 @@ class MonitorRuntime:
             InvalidArgument: the exec root's path is too long for unix sockets.
             Internal: the OCI runtime can't be run.
         """
-        longest = self._execs / ("x" * (2 * SHORT + 1)) / "console"
-        if len(os.fsencode(longest)) > MAX_SOCKET_PATH:
-            raise InvalidArgument(f"exec-root: {self._execs.parent} is too long a path for unix sockets")
+        check_exec_root(self._execs.parent)
         for directory in (self._monitors, self._execs, self._crun.root, self._seccomp):
             directory.mkdir(parents=True, exist_ok=True)
             directory.chmod(0o700)
@@ -104,6 +110,8 @@ class MonitorRuntime:
         suspects: set[tuple[str, int]] = set()
         while True:
             await asyncio.sleep(SILENT_MONITOR_S)
+            for silent in (each for each in self._running.values() if each.silent and not each.ended):
+                _report_silence(silent)
             found = {(key, pid) for key, each in self._running.items() if (pid := each.unresponsive_monitor()) > 1}
             for container_id, pid in found & suspects:
                 log.error("killing a monitor that does not notice its container's end container=%s", container_id[:12])
@@ -234,8 +242,7 @@ class MonitorRuntime:
             process = await connect(directory, exit_file, self._lost(container_id))
         except OSError:
             return await self._adopt_ended(container_id, directory, exit_file)
-        async with alongside(_report_silence(container_id)):
-            words = await process.ready()
+        words = await _ready(process)
         if words and not process.ended:
             # The monitor went meanwhile, and has left its exit file; or the monitor was killed.
             return await self._adopt_ended(container_id, directory, exit_file)
@@ -277,7 +284,7 @@ class MonitorRuntime:
             process = await connect(self._directory(container_id), Path("/nonexistent"), self._lost(container_id))
         except OSError:
             return None
-        await process.ready()
+        await _ready(process)
         return process
 
     async def _sweep(self, container_id: str) -> None:
@@ -343,7 +350,7 @@ class MonitorRuntime:
         exit_file = directory / "exit"
         try:
             process = await connect(directory, exit_file, self._exec_lost)
-            if not await process.ready() or process.ended:
+            if not await _ready(process) or process.ended:
                 self._exec_processes[directory] = process
                 return process
         except OSError:
@@ -534,10 +541,25 @@ def _trace(directory: Path) -> str:
     return _read(directory / "monitor.err") or "none (it was killed)"
 
 
-async def _report_silence(container_id: str) -> None:
-    """The daemon's start waits for every monitor."""
-    while True:
-        await asyncio.sleep(SILENT_MONITOR_S)
-        log.error(
-            "the start waits for a monitor that does not respond; kill it to go on container=%s", container_id[:12]
-        )
+async def _ready(process: MonitoredProcess) -> str:
+    """`process.ready()` for a monitor that may hang. A running process is adopted without its monitor's response; a
+    silent monitor without a process is killed."""
+    for limit_s in (ADOPT_S, SILENT_MONITOR_S):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(limit_s):
+                return await process.ready()
+        if process.adopt_silently(_read_pid(process.directory)):
+            _report_silence(process)
+            return ""
+    log.error("killing a monitor that does not respond and has no process directory=%s", process.directory)
+    if pid := process.peer_pid():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+    process.close()
+    return "its monitor does not respond"
+
+
+def _report_silence(process: MonitoredProcess) -> None:
+    name = process.directory.name
+    error = Unavailable(f"the monitor of container {name} does not respond, so its output waits. Restart the container")
+    taskhealth.report_failure("runtime/monitor", error)
