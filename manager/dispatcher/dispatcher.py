@@ -36,7 +36,9 @@ from api.types.dispatch import (
 from api.types.objects import Node, NodeDescription, NodeState, NodeStatus, TaskState
 from api.types.usage import TaskUsage
 from api.types.volumeorders import VolumeOrders
+from base import taskhealth
 from base.clock import NS
+from base.supervise import OnFailure, supervised
 from ca.rotation import trusted
 from manager.cluster.roles import role_now
 from manager.dispatcher.assignmentset import AssignmentSet
@@ -138,6 +140,8 @@ class Dispatcher:
                     group.create_task(self._watch(changes), name="changes")
                     group.create_task(self._watch_heartbeats(), name="heartbeats")
                     group.create_task(self._watch_removals(), name="removals")
+                    retries = supervised(self._retry_networks, name="leader/networks", on_failure=OnFailure.RESTART)
+                    group.create_task(retries, name="retries")
             finally:
                 self._serving = False
                 self._changes = None
@@ -356,6 +360,20 @@ class Dispatcher:
         stream looks."""
         while True:
             self._take_in(await changes.next())
+
+    async def _retry_networks(self) -> None:
+        """Report the services whose networks could not be derived, until that succeeds."""
+        failed: set[str] = set()
+        while True:
+            await asyncio.sleep(taskhealth.RETRY_OBJECT_S)
+            self._refresh()
+            state, version = self._network_state, self._network_state.version
+            for service_id in failed | state.failed:
+                with taskhealth.isolated(service_id):
+                    state.derive(self._store.view(), service_id)
+            failed = set(state.failed)
+            if state.version != version:
+                self._streams.wake_all()
 
     def _refresh(self) -> None:
         """Take in the queued changes. Each stream does so before its look at the store, for two reasons: its networks

@@ -10,6 +10,7 @@ Invariant: after `refresh`, the result of `wanted` depends only on the objects n
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -33,15 +34,13 @@ from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_key
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import DNS, LOCAL, MESH, PROXY, SELF
 from manager.spec import networks6
-from manager.spec.driveroptions import BETWEEN_HOSTS, inner_mtu
+from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.underlay import underlay
 from manager.store.memory import Change
 from manager.store.view import View
 
 MTU_MIN = 68
 """The least that the kernel gives a link with IPv4."""
-PATH_MTU_MIN = 1200
-"""One node cannot lower the MTU of the whole swarm any further."""
 IPV6_BYTES = 20
 """By so much the headers between nodes are longer with IPv6."""
 
@@ -67,6 +66,8 @@ class NetworkState:
     def __init__(self) -> None:
         self.version = 0
         """Grows with every change of anything here."""
+        self.failed: set[str] = set()
+        """The ids for which `derive` has raised."""
         self._services: dict[str, OverlayService] = {}
         self._by_network: dict[str, dict[str, OverlayService]] = {}
         self._named: dict[str, set[str]] = {}
@@ -91,7 +92,8 @@ class NetworkState:
                 dirty |= self._touched(view, change)
         for service_id in dirty:
             if service_id:
-                self._derive(view, service_id)
+                with suppress(Exception):  # it is in `failed` then
+                    self.derive(view, service_id)
 
     def _touched(self, view: View, change: Change) -> set[str]:
         if change.table in ("services", "guests"):
@@ -136,9 +138,18 @@ class NetworkState:
         before, after = _ingress_endpoints_of(change.old), _ingress_endpoints_of(change.new)
         return before != after and any(self._by_network.get(attachment.network_id) for _, attachment in before + after)
 
-    def _derive(self, view: View, service_id: str) -> None:
+    def derive(self, view: View, service_id: str) -> None:
+        """Raises only unexpected errors. The service is withdrawn then: its old addresses may be another's soon."""
         attachment = view.get(Attachment, service_id)
-        entries = entries_of(view, service_id) if attachment is None else entry_of(view, attachment)
+        try:
+            self._put(service_id, entries_of(view, service_id) if attachment is None else entry_of(view, attachment))
+        except Exception:
+            self.failed.add(service_id)
+            self._put(service_id, {})
+            raise
+        self.failed.discard(service_id)
+
+    def _put(self, service_id: str, entries: dict[str, OverlayService]) -> None:
         before = self._known.get(service_id, [])
         for key in before:
             if key not in entries:

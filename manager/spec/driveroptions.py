@@ -12,6 +12,8 @@ from api.wire.esp import OVERHEAD_BYTES, is_requested
 BETWEEN_HOSTS: Final = 1500
 VXLAN_BYTES: Final = 50
 VNI_MAX: Final = 2**24 - 1
+PATH_MTU_MIN: Final = 1200
+"""One node cannot lower the MTU of the whole swarm any further."""
 
 
 def inner_mtu(spec: NetworkSpec, path_mtu: int = BETWEEN_HOSTS) -> int:

@@ -20,6 +20,7 @@ from base import supervise, taskhealth
 from manager import leadership
 from manager.allocator import loop as allocator
 from manager.cron import runs
+from manager.dispatcher import networks
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.orchestrator import balance
 from manager.orchestrator import loop as orchestrator
@@ -167,3 +168,28 @@ async def test_a_leader_without_progress_hands_over_or_restarts_the_loop(
 
         await swarm.until(runs_anywhere)
         assert swarm.first.control_raft().status().is_leader == (managers == 1)
+
+
+async def test_an_error_about_one_service_ends_no_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    entries_of = networks.entries_of
+
+    def failing(view: Any, service_id: str) -> Any:
+        if concerns(view.get(Service, service_id), "bad"):
+            raise OverflowError("too large")
+        return entries_of(view, service_id)
+
+    async with Swarm(tmp_path) as swarm:
+        with monkeypatch.context() as patch:
+            patch.setattr(networks, "entries_of", failing)
+            for name in ("bad", "good"):
+                await swarm.first.control().create_service(service_spec(name))
+            await swarm.until_running("good", 1)
+            await swarm.until(partial(reported, swarm.first))
+            (problem,) = await reported(swarm.first)
+            assert problem.startswith("The managers cannot process bad")
+            assert "OverflowError" in problem
+
+        async def is_resolved() -> bool:
+            return not await reported(swarm.first)
+
+        await swarm.until(is_resolved)
