@@ -75,6 +75,7 @@ class Unprivileged:
         self._name = user.name.lower()
         self._owner = TaskOwner("unprivileged")
         self._sockets: Sequence[socket.socket] = ()
+        self._process: subprocess.Popen[bytes] | None = None
 
     def start(self, sockets: Sequence[socket.socket] = (), options: Mapping[str, Any] | None = None) -> None:
         """Start the process in the background. `sockets` are for the process, and are closed by `close`."""
@@ -85,6 +86,11 @@ class Unprivileged:
             name=self._name,
             on_failure=OnFailure.RESTART,
         )
+
+    def kill(self) -> None:
+        """Kill the current process, if there is one. Another is started."""
+        if self._process is not None:
+            self._process.kill()
 
     async def close(self, *, leave_running: bool = False) -> None:
         self._leave_running = leave_running
@@ -134,7 +140,7 @@ class Unprivileged:
                     cwd="/",
                     start_new_session=True,  # Ctrl-C in a terminal is for the daemon
                 )
-            loop = asyncio.get_running_loop()
+            loop, self._process = asyncio.get_running_loop(), process
             try:
                 ours.setblocking(False)
                 errors.setblocking(False)

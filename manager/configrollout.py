@@ -43,6 +43,8 @@ def _step(batch: Batch) -> str:
         for dependency in batch.view.dependencies(kind):
             if FOLLOW not in dependency.spec.labels or dependency.followed:
                 continue
+            if follow.names_nothing(batch.view, kind, dependency):
+                continue  # not done: it stays a problem, and a corrected label takes effect
             older = {each.id for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)}
             skipped = False
             for service in batch.view.all(Service):

@@ -83,7 +83,7 @@ class Problem(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omi
 
     about: str
     """`managers`, `membership`, `raft`, `nodes`, `overlay`, `disk`, `certificates`, `http`, `updates`, `volumes`,
-    `tasks`, `labels` or `daemon`."""
+    `tasks`, `labels`, `ports`, `mtu` or `daemon`."""
     kind: str = ""
     """`node` or `service`; "" for the swarm itself. The next two name the object."""
     id: str = ""

@@ -36,6 +36,17 @@ class BackgroundProblem(Record, frozen=True, kw_only=True):
     """If set, a loop of the leader skips this object."""
 
 
+class NetworkUsage(Record, frozen=True, kw_only=True):
+    """What only a node knows about its published ports and its paths to other nodes."""
+
+    shared_ports: dict[str, list[str]] = {}
+    """By service id: its published ports, as `8080/tcp`, that another program of the host has bound."""
+    absent_addresses: dict[str, list[str]] = {}
+    """By service id: the words of its `shoal.publish.*` labels that stand for no address of the host."""
+    narrowest: list[str] = []
+    """The underlay addresses of the nodes with the smallest path MTU, if other paths have a larger one."""
+
+
 class NodeUsage(Record, frozen=True, kw_only=True):
     """The usage of the whole host, by any program. Reported with heartbeats, and kept in the leader's memory alone."""
 
@@ -51,6 +62,7 @@ class NodeUsage(Record, frozen=True, kw_only=True):
     unreachable: list[str] = []
     """The underlay addresses of the nodes that have backends for this one, and do not respond to its probes."""
     background: list[BackgroundProblem] = []
+    network: NetworkUsage = NetworkUsage()
 
     @property
     def tight(self) -> bool:

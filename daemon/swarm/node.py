@@ -136,7 +136,7 @@ class SwarmMember:
             clock=clock,
             rng=rng,
             heard=self._heard,
-            usage=HostStats(directory, engine.http_proxy_usage, engine.unreachable_nodes),
+            usage=HostStats(directory, engine.http_proxy_usage, engine.unreachable_nodes, engine.network_usage),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
             lease_file=spare.with_name("lease"),

@@ -26,6 +26,13 @@ def replaces(new: Secret | Config, old: Secret | Config) -> bool:
     return old.spec.name == named if named != "true" else stem(old.spec.name) == stem(new.spec.name)
 
 
+def names_nothing(view: View, kind: Kind, new: Secret | Config) -> bool:
+    """Whether the label names a predecessor that did not exist, as `shoal.follow=yes` does."""
+    if new.followed or new.spec.labels.get(FOLLOW) in (None, "true", "false"):
+        return False
+    return not any(replaces(new, old) for old in view.dependencies(kind))
+
+
 def warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     """About secrets and configs that have been rotated. A stack file that still names one undoes the rotation."""
     container = spec.task_template.container_spec

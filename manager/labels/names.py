@@ -1,11 +1,11 @@
-"""Finds `shoal.*` labels that have no effect: misspelled names, and service labels on containers. Pure.
+"""Finds `shoal.*` labels that have no effect: misspelled names, and labels on the wrong kind of object. Pure.
 
-Such specs are accepted, because programs may send them. They get a warning.
+Such objects are accepted, because programs may send them. They get a warning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from itertools import islice
 from typing import Final
@@ -27,6 +27,16 @@ NAMES: Final = frozenset(
     }
 )
 """The labels of services, apart from the next."""
+SET_BY_SHOAL: Final = frozenset(
+    {
+        "shoal.backup.snapshot",
+        "shoal.node",
+        "shoal.selftest",
+        "shoal.stack.file",
+        "shoal.volumes.old-copy-of",
+    }
+)
+"""The labels that Shoal itself gives to other objects."""
 _FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX)
 """Their own checks refuse unknown names."""
 _ALIASES: Final = ((cron.ZONE, cron.TIMEZONE), (volumelabels.TIMEZONE, volumelabels.ZONE))
@@ -43,6 +53,24 @@ def warnings(spec: ServiceSpec) -> list[str]:
     return list(islice(_warnings(spec), WARNINGS_MAX))
 
 
+def object_warnings(kind: str, labels: Iterable[str]) -> list[str]:
+    """As `warnings`, for anything but a service. `kind`: `secret`, `config`, `volume`, `container`, `network` or
+    `node`."""
+    return list(islice(_object_warnings(kind, labels), WARNINGS_MAX))
+
+
+def _object_warnings(kind: str, labels: Iterable[str]) -> Iterator[str]:
+    for name in filter(_is_ours, labels):
+        if name in SET_BY_SHOAL or (name == FOLLOW and kind in ("secret", "config")):
+            continue
+        if name == FOLLOW:
+            yield f"label {name} has no effect on a {kind}: set it on the new secret or config"
+        elif is_service_label(name):
+            yield f"label {name[:_NAME_CHARACTERS]} has no effect on a {kind}: it is a label of services"
+        else:
+            yield _unknown("label", name)
+
+
 def _warnings(spec: ServiceSpec) -> Iterator[str]:
     for name in filter(_is_ours, spec.labels):
         if name == FOLLOW:
@@ -57,6 +85,9 @@ def _warnings(spec: ServiceSpec) -> Iterator[str]:
                 if is_service_label(name)
                 else _unknown("container label", name)
             )
+    for mount in spec.task_template.container_spec.mounts:
+        if mount.volume_options is not None:
+            yield from _object_warnings("volume", sorted({*(mount.volume_options.labels or ())} - {*spec.labels}))
     for name, alias in _ALIASES:
         if name in spec.labels and spec.labels.get(alias, spec.labels[name]) != spec.labels[name]:
             yield f"label {alias} has no effect, because {name} names another time zone"
@@ -68,6 +99,6 @@ def _is_ours(name: str) -> bool:
 
 def _unknown(kind: str, name: str) -> str:
     name = name[:_NAME_CHARACTERS]
-    known = [each.removeprefix(NAMESPACE) for each in sorted(NAMES)]
+    known = [each.removeprefix(NAMESPACE) for each in sorted({*NAMES, FOLLOW})]
     near = get_close_matches(name[len(NAMESPACE) :].lower(), known, n=1)
     return f"unknown {kind} {name!r} has no effect" + (f": did you mean {NAMESPACE}{near[0]}?" if near else "")

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
+from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from manager.spec.driveroptions import inner_mtu
+from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN
 from manager.spec.underlay import underlay
 from manager.store.view import View
@@ -22,23 +23,53 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
     cluster = view.cluster()
     port = (cluster.wire.port if cluster is not None else 0) or VXLAN_PORT
     for node, others in _broken(ready, usages):
-        more = f" and {len(others) - NAMED_MAX} more" if len(others) > NAMED_MAX else ""
         yield _problem(
             node,
-            f"Node {_name(node)} is unreachable on overlay networks from {', '.join(others[:NAMED_MAX])}{more}",
+            f"Node {node_name(node)} is unreachable on overlay networks from {listed(others)}",
             "probes over VXLAN get no response, so containers on these nodes cannot reach each other",
             f"check that firewalls allow UDP port {port} between these nodes, in both directions",
         )
+    yield from _mtu_problems(view, ready, usages)
+
+
+def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
     mtus = {node.id: node.description.data_path_mtu for node in ready.values() if node.description is not None}
-    narrowest = min(filter(mtus.get, mtus), key=mtus.__getitem__, default="")
-    for network in view.all(SwarmNetwork) if narrowest else ():
-        if network.pool6 is not None and inner_mtu(network.spec, mtus[narrowest]) < MTU_MIN:
+    reporter = min(filter(mtus.get, mtus), key=mtus.__getitem__, default="")
+    if not reporter:
+        return
+    mtu, cause = mtus[reporter], _cause(ready, [usages[key] for key in usages if mtus.get(key) == mtus[reporter]])
+    node = cause or ready[reporter]
+    adapting = any(OPTION_MTU not in network.spec.driver_configuration.options for network in view.all(SwarmNetwork))
+    hint = f"raise the MTU between the nodes, or create the networks with --opt {OPTION_MTU}={mtu}"
+    if adapting and mtu < PATH_MTU_MIN:
+        yield _problem(
+            node,
+            f"The path MTU of {node_name(node)} is below {PATH_MTU_MIN}",
+            f"it is about {mtu}, and overlay networks do not adapt so far, so large packets are lost",
+            hint,
+        )
+    elif adapting and cause is not None and mtu < BETWEEN_HOSTS:
+        what, why = f"Node {node_name(node)} lowers the MTU of overlay networks", f"its path MTU is {mtu}"
+        yield _problem(node, what, why, hint, about="mtu")
+    for network in view.all(SwarmNetwork):
+        if network.pool6 is not None and inner_mtu(network.spec, mtu) < MTU_MIN:
             yield _problem(
-                ready[narrowest],
-                f"The path MTU of {_name(ready[narrowest])} is too small for the network {network.spec.name}",
-                f"it is {mtus[narrowest]}, and IPv6 needs {MTU_MIN} inside the tunnel, so large packets are lost",
+                node,
+                f"The path MTU of {node_name(node)} is too small for the network {network.spec.name}",
+                f"it is {mtu}, and IPv6 needs {MTU_MIN} inside the tunnel, so large packets are lost",
                 "raise the MTU between the nodes, or use a network without IPv6",
             )
+
+
+def _cause(nodes: Mapping[str, Node], usages: Collection[NodeUsage]) -> Node | None:
+    """The one node at the end of all narrowest paths. A low MTU on all paths, or between sites, has none."""
+    named = {address for usage in usages for address in usage.network.narrowest}
+    return next((node for node in nodes.values() if {underlay(node)} == named), None)
+
+
+def listed(names: Collection[str]) -> str:
+    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+    return ", ".join(sorted(names)[:NAMED_MAX]) + more
 
 
 def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[tuple[Node, list[str]]]:
@@ -49,16 +80,16 @@ def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Itera
         for other in filter(None, map(by_address.get, usages[node_id].unreachable)):
             ends.setdefault(node_id, set()).add(other)
             ends.setdefault(other, set()).add(node_id)
-    for node_id in sorted(ends, key=lambda each: (len(ends[each]), _name(nodes[each])), reverse=True):
+    for node_id in sorted(ends, key=lambda each: (len(ends[each]), node_name(nodes[each])), reverse=True):
         if others := ends[node_id] - {node_id}:
-            yield nodes[node_id], sorted(_name(nodes[other]) for other in others)
+            yield nodes[node_id], sorted(node_name(nodes[other]) for other in others)
         for other in others:
             ends[other].discard(node_id)
 
 
-def _problem(node: Node, what: str, why: str, hint: str) -> Problem:
-    return Problem(about="overlay", kind="node", id=node.id, name=_name(node), what=what, why=why, hint=hint)
+def _problem(node: Node, what: str, why: str, hint: str, about: str = "overlay") -> Problem:
+    return Problem(about=about, kind="node", id=node.id, name=node_name(node), what=what, why=why, hint=hint)
 
 
-def _name(node: Node) -> str:
+def node_name(node: Node) -> str:
     return node.description.hostname if node.description is not None else node.id

@@ -27,7 +27,9 @@ from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.overview.datapaths import path_problems
+from manager.overview.ignoredlabels import HINT, label_problems
 from manager.overview.localvolumes import moves, services_with_data
+from manager.overview.publishedports import port_problems
 from manager.spec import updatestatus
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
@@ -80,6 +82,8 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += _background(view, observations)
     found += proxy_problems(view, observations.usages)
     found += path_problems(view, observations.usages)
+    found += port_problems(view, observations.usages)
+    found += label_problems(view)
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
 
@@ -269,8 +273,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
 
     yield from service_problems(view, service, now)
     if ignored := label_names.warnings(service.spec):
-        hint = "correct or remove it; the labels are listed in the manual"
-        yield problem("labels", f"{name} has a label without effect", "; ".join(ignored), hint)
+        yield problem("labels", f"{name} has a label without effect", "; ".join(ignored), HINT)
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)

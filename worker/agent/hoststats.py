@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from api.types.usage import BACKGROUND_PROBLEMS_MAX, BackgroundProblem, NodeUsage, ProxyUsage
+from api.types.usage import BACKGROUND_PROBLEMS_MAX, BackgroundProblem, NetworkUsage, NodeUsage, ProxyUsage
 from base import taskhealth
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
@@ -27,11 +27,13 @@ class HostStats:
         directory: Path,
         http_proxy: Callable[[], ProxyUsage | None] = lambda: None,
         unreachable: Callable[[], list[str]] = list,
+        network: Callable[[], NetworkUsage] = NetworkUsage,
     ) -> None:
         """`directory`: on the measured disk."""
         self._directory = directory
         self._http_proxy = http_proxy
         self._unreachable = unreachable
+        self._network = network
         self._ticks = ticks(STAT.read_text())
         self._last: NodeUsage | None = None
 
@@ -49,6 +51,7 @@ class HostStats:
             disk_size=size,
             http_proxy=self._http_proxy(),
             unreachable=self._unreachable(),
+            network=self._network(),
             background=[
                 BackgroundProblem(message=each.message) for each in taskhealth.problems() if not each.object_id
             ][:BACKGROUND_PROBLEMS_MAX],

@@ -39,7 +39,7 @@ from api.types.lease import STOP_GRACE_S
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.swarm import NetworkSpec, PortConfig
-from api.types.usage import CounterSample, ProxyUsage
+from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from api.wire import publishing
 from base import cpus
 from base.clock import NS
@@ -108,6 +108,8 @@ class NetworkApi(Protocol):
     def http_proxy_usage(self) -> ProxyUsage | None: ...
 
     def unreachable_nodes(self) -> list[str]: ...
+
+    def network_usage(self) -> NetworkUsage: ...
 
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
@@ -180,6 +182,9 @@ class EngineAdapter:
 
     def unreachable_nodes(self) -> list[str]:
         return self._networks.unreachable_nodes()
+
+    def network_usage(self) -> NetworkUsage:
+        return self._networks.network_usage()
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""

@@ -20,7 +20,7 @@ from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.usage import CounterSample, ProxyUsage
+from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore, used
@@ -49,6 +49,8 @@ class TaskEngine(Protocol):
 
     def unreachable_nodes(self) -> list[str]:
         """See `NodeUsage.unreachable`."""
+
+    def network_usage(self) -> NetworkUsage: ...
 
     def http_proxy_usage(self) -> ProxyUsage | None:
         """None on a node that should run no HTTP proxy."""

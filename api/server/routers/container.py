@@ -186,7 +186,12 @@ def routes(backend: ContainerBackend) -> list[Route]:
         version = version_of(request)
         platform = text(request, "platform") if version >= (1, 41) else ""
         body, options = settle(await read_json(request, CreateBody), version, platform)
-        return reply(request, await backend.create(text(request, "name") or None, body, options), status=201)
+        created = await backend.create(text(request, "name") or None, body, options)
+        if any(name.lower().startswith("shoal.") for name in body.labels or ()):
+            from manager.labels.names import object_warnings  # late: a host without a swarm does not load `manager`
+
+            created.warnings += object_warnings("container", body.labels or ())
+        return reply(request, created, status=201)
 
     async def prune(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.prune(filters(request)))

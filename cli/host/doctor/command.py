@@ -9,6 +9,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -23,6 +24,7 @@ from cli.host.doctor import (
     host,
     hostfacts,
     kernel,
+    labels,
     logs,
     paths,
     recovery,
@@ -117,7 +119,8 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     return [
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),
-        *(warning("settings", text, "restart shoald as described, or undo the change") for text in pending),
+        *(warning("settings", text, "correct the setting, or apply it as described") for text in pending),
+        *(await _labels(client) if about is not None else ()),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled),
@@ -135,6 +138,15 @@ async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
     except Unavailable as error:
         hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
         return warning("containers", f"no test container was run: {error.message}", hint)
+
+
+async def _labels(client: swarmfacts.DaemonClient) -> list[Finding]:
+    try:
+        containers = await client.get("/v1.44/containers/json?all=1", list[dict[str, Any]])
+        volumes = await client.get("/v1.44/volumes", dict[str, Any])
+    except Unavailable as error:
+        return [warning("labels", f"failed to list containers and volumes: {error.message}", "see the daemon's log")]
+    return list(labels.judge(containers, volumes["Volumes"] or []))
 
 
 async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:

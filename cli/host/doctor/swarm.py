@@ -18,7 +18,7 @@ SLOW_S = 0.5
 BEHIND = 1000
 """Entries of the log."""
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
-LATER = frozenset({"disk", "certificates", "raft", "labels"})
+LATER = frozenset({"disk", "certificates", "raft", "labels", "mtu"})
 """Problems that harm nobody yet."""
 
 

@@ -15,7 +15,7 @@ from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
 from api.types.stream import LogOptions
-from api.types.usage import CounterSample
+from api.types.usage import CounterSample, NetworkUsage
 from base.clock import NS, rfc3339nano
 from worker.engine.logs.entries import LogLine
 from worker.exec.dependencies import DependencyStore
@@ -86,6 +86,9 @@ class FakeEngine:
 
     def unreachable_nodes(self) -> list[str]:
         return []
+
+    def network_usage(self) -> NetworkUsage:
+        return NetworkUsage()
 
     def http_proxy_usage(self) -> None:
         return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from api.types.objects import Service
 from api.types.secret import Config, DependencySpec
@@ -11,6 +12,7 @@ from base.supervise import TaskOwner
 from manager.configrollout import ConfigRollout
 from manager.labels.definitions import FOLLOW
 from manager.labels.follow import stem, warnings
+from manager.overview.ignoredlabels import label_problems
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store
@@ -37,12 +39,14 @@ async def put(store: Store, *items: Service | Config) -> None:
     await store.update(Component.CONTROL_API, change)
 
 
-async def settle(store: Store) -> None:
+async def settle(store: Store, but: str = "") -> None:
     """Let a leader do all that there is to do."""
     owner = TaskOwner("follower")
     owner.spawn(ConfigRollout(store).run(), name="run")
     async with store.watch(("configs",)) as watch:
-        while any(FOLLOW in each.spec.labels and not each.followed for each in store.view().all(Config)):
+        while any(
+            FOLLOW in each.spec.labels and not each.followed for each in store.view().all(Config) if each.id != but
+        ):
             await watch.next()
     await owner.close()
 
@@ -91,3 +95,19 @@ async def test_a_spec_with_a_replaced_version_gets_a_warning() -> None:
 )
 def test_a_name_without_its_version(name: str, bare: str) -> None:
     assert stem(name) == bare
+
+
+async def test_a_label_that_names_no_older_config_is_a_problem_until_it_is_corrected() -> None:
+    store, _ = new_store()
+    await put(store, a_config("app"), a_service("web", "app"))
+    await put(store, a_config("app.2", "yess"), a_config("other", "true"))
+    await settle(store, but="app.2")
+    (problem,) = label_problems(store.view())
+    assert problem.why == "label shoal.follow: 'yess' is neither true nor the name of an older config"
+
+    stored = store.view().get(Config, "app.2")
+    assert stored is not None
+    await put(store, replace(stored, spec=a_config("app.2", "app").spec))
+    await settle(store)
+    assert used(store, "web") == [("app.2", "/etc/app")]
+    assert not list(label_problems(store.view()))

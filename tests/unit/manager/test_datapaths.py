@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from api.types.objects import NodeDescription, NodeState
 from api.types.swarm import IPAMPool
-from api.types.usage import NodeUsage
+from api.types.usage import NetworkUsage, NodeUsage
 from manager.overview.datapaths import path_problems
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
@@ -35,3 +35,21 @@ async def test_a_path_that_is_too_narrow_for_ipv6_is_reported(mtu: int, expected
     narrow = replace(node("a", "a"), description=NodeDescription(hostname="a", data_path_mtu=mtu))
     await fill(store, narrow, network("four"), replace(network("six"), pool6=IPAMPool(subnet="fd00::/64")))
     assert [problem.name for problem in path_problems(store.view(), {})] == expected
+
+
+@pytest.mark.parametrize(
+    ("mtu", "narrowest", "expected"),
+    [
+        (1400, {"a": "c", "b": "c"}, ["Node c lowers the MTU of overlay networks"]),
+        (1000, {"a": "c", "b": "c"}, ["The path MTU of c is below 1200"]),
+        (1000, {}, ["The path MTU of a is below 1200"]),
+        (1400, {}, []),
+        (1400, {"a": "b", "b": "a"}, []),
+    ],
+)
+async def test_the_node_that_lowers_the_mtu_is_named(mtu: int, narrowest: dict[str, str], expected: list[str]) -> None:
+    store, _ = new_store()
+    nodes = [replace(node(each, each), description=NodeDescription(hostname=each, data_path_mtu=mtu)) for each in "abc"]
+    await fill(store, *nodes, network())
+    usages = {name: NodeUsage(network=NetworkUsage(narrowest=[other])) for name, other in narrowest.items()}
+    assert [problem.what for problem in path_problems(store.view(), usages)] == expected

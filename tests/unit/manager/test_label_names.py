@@ -9,21 +9,17 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.secret import DependencySpec, Secret
+from api.types.swarm import Mount, Placement, VolumeOptions
 from base.clock import NS
 from manager.cron import schedule as cron
 from manager.labels import names, validate, volumelabels
+from manager.overview.ignoredlabels import label_problems
+from tests.support.manager_networks import fill, node, service
+from tests.support.manager_store import new_store
 from tests.unit.manager.swarm import Swarm, service_spec
 
-NOT_OF_SERVICES = {
-    "shoal.backup.snapshot",
-    "shoal.follow",
-    "shoal.images",
-    "shoal.node",
-    "shoal.selftest",
-    "shoal.slice",
-    "shoal.stack.file",
-    "shoal.volumes.old-copy-of",
-}
+NOT_LABELS = {"shoal.images", "shoal.slice"}
 BACKUP = {"shoal.backup.repository": "/srv", "shoal.backup.secret": "key"}
 
 
@@ -52,11 +48,37 @@ def test_a_service_label_on_the_container_gets_a_warning_unless_the_service_has_
     assert not names.warnings(replace(spec, labels={"shoal.volumes": "move"}))
 
 
+def test_a_service_label_on_a_mounted_volume_gets_a_warning() -> None:
+    options = VolumeOptions(labels={"shoal.backup": "@daily"})
+    spec = service_spec(mounts=[Mount(type="volume", source="data", target="/data", volume_options=options)])
+    assert names.warnings(spec) == ["label shoal.backup has no effect on a volume: it is a label of services"]
+
+
+async def test_labels_of_secrets_and_nodes_are_problems_unless_something_reads_them() -> None:
+    store, _ = new_store()
+    worker, web = node("w1", "w1"), service()
+    worker = replace(worker, spec=replace(worker.spec, labels={"shoal.rack": "1", "shoal.rebalance": "on"}))
+    template = replace(web.spec.task_template, placement=Placement(constraints=["node.labels.shoal.rack==1"]))
+    secrets = [
+        Secret(id=name, spec=DependencySpec(name=name, data=b"x", labels={label: "true"}))
+        for name, label in (("good", "shoal.follow"), ("typo", "shoal.folow"))
+    ]
+    await fill(store, worker, replace(web, spec=replace(web.spec, task_template=template)), *secrets)
+    assert [f"{each.what}: {each.why}" for each in label_problems(store.view())] == [
+        "Secret typo has a label without effect: unknown label 'shoal.folow' has no effect: did you mean shoal.follow?",
+        "Node w1 has a label without effect: label shoal.rebalance has no effect on a node: it is a label of services",
+    ]
+
+
 def test_every_label_in_the_source_is_known() -> None:
-    """A new service label belongs in `names.NAMES`; another new name in `NOT_OF_SERVICES`."""
+    """A new service label belongs in `names.NAMES`; a label that Shoal sets in `names.SET_BY_SHOAL`."""
     lines = (Path(__file__).parents[2] / "wirenames/pinned.txt").read_text().splitlines()
     pinned = {line.split()[1] for line in lines if line.startswith("name shoal.") and not line.endswith(".")}
-    assert {name for name in pinned if not names.is_service_label(name)} == NOT_OF_SERVICES
+    assert {name for name in pinned if not names.is_service_label(name)} == {
+        "shoal.follow",
+        *names.SET_BY_SHOAL,
+        *NOT_LABELS,
+    }
 
 
 async def test_the_service_is_accepted_and_the_warning_is_a_problem(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from api.types.swarm import UpdateConfig
 from api.types.usage import NodeUsage
 from base.clock import NS
 from ca.certificates import create_root
+from manager.labels.dependson import hindrance
 from manager.overview.nodehealth import DownHistory
 from manager.overview.problems import Observations, is_sound, judge, of_service, with_reason
 from manager.store.memory import Memory
@@ -250,3 +251,15 @@ def test_no_hint_sends_a_waiting_task_away_from_its_local_volume(reason: str, ad
     task = changed(make.task(service, state=TaskState.PENDING, on=""), err=f"no suitable node ({reason} on 1 node)")
     (found,) = of_service(view(service, task), service, NOW)
     assert (advice in found.hint) == (not driver)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_wait_for_a_service_that_does_not_exist_is_reported_early(exists: bool) -> None:
+    web, db = make.service(), make.service()
+    db = msgspec.structs.replace(db, id="db", spec=msgspec.structs.replace(db.spec, name="db"))
+    task = make.task(web, state=TaskState.PENDING, created=NOW_S - 30, at=NOW_S - 30)
+    task = msgspec.structs.replace(task, labels={"shoal.after": "db"})
+    others = [db] if exists else []
+    task = changed(task, err=hindrance(view(web, *others), task))
+    found = [each.why for each in of_service(view(web, task, *others), web, NOW)]
+    assert ["db, which does not exist" in why for why in found] == ([] if exists else [True])

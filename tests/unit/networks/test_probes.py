@@ -133,7 +133,9 @@ def test_the_rate_is_bounded_with_a_thousand_nodes(round_trip_s: float | None, v
     assert network.sent / 14 < 250
 
 
-@pytest.mark.parametrize(("mtu", "found", "most_probes"), [(9000, 1500, 2), (1420, 1420, 40), (1399, 1392, 45)])
+@pytest.mark.parametrize(
+    ("mtu", "found", "most_probes"), [(9000, 1500, 2), (1420, 1420, 43), (1399, 1392, 48), (1100, 1000, 70)]
+)
 def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, most_probes: int) -> None:
     measured, sent = PathMtu(), 0
     measured.keep([THERE])
@@ -147,6 +149,18 @@ def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, mos
     measured.keep([THERE, THIRD])
     assert measured.smallest([THERE, THIRD]) == 0, "one path is not measured yet"
     assert measured.smallest([THERE]) == found
+
+
+@pytest.mark.parametrize(("mtu", "narrowest"), [(1500, []), (1400, [THIRD])])
+def test_the_narrowest_path_is_named_if_the_paths_differ(mtu: int, narrowest: list[str]) -> None:
+    measured = PathMtu()
+    measured.keep([THERE, THIRD])
+    for second in range(20):
+        for node, limit in ((THERE, 1500), (THIRD, mtu)):
+            for size in measured.sizes(node, second):
+                if size <= limit:
+                    measured.replied(node, size, second)
+    assert measured.narrowest() == narrowest
 
 
 def test_a_lower_path_mtu_is_found_soon_and_a_higher_one_later() -> None:

@@ -15,6 +15,7 @@ from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkCreate, NetworkCreated
 from api.types.objects import Encryption
 from api.types.swarm import NetworkSpec
+from api.types.usage import NetworkUsage
 from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
 from base.histogram import DurationHistogram
@@ -285,6 +286,13 @@ class NetworkController:
             network = self._catalog.networks.get(ref) or self._catalog.named(ref)
             found[network.name if network else ref] = views.at_rest(network, settings, names, ran=ran)
         return found
+
+    def network_usage(self) -> NetworkUsage:
+        return NetworkUsage(
+            shared_ports=self._mesh.shared_ports(),
+            absent_addresses=self._mesh.absent_addresses(),
+            narrowest=self.prober.narrowest(),
+        )
 
     def pending_settings(self) -> list[str]:
         """The settings of the default bridge that cannot change while containers use it."""

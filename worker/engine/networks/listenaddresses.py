@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from api.types.dataplane import Overlay, OverlayPort
 from api.wire import publishing
@@ -36,6 +38,17 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
         return (ANY, ANY6) if host.ipv6 else (ANY,)
     at = publishing.resolved(port.at, ingress.node_labels)
     return publishing.addresses(at, lambda name: host.by_interface.get(name, ()))
+
+
+def absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str]:
+    """The addresses, interfaces and node labels of the port that stand for no address of this host."""
+    present = {ip_address(each) for on_interface in host.by_interface.values() for each in on_interface}
+
+    def is_here(word: str) -> bool:
+        found = map(ip_address, addresses(replace(port, at=word), ingress, host))
+        return any(each in present or each.is_loopback or each.is_unspecified for each in found)
+
+    return [word for word in publishing.words(port.at) if not is_here(word)]
 
 
 def number(location: ListenAddress) -> int:

@@ -18,8 +18,10 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from api.errors import Unavailable
+from base import taskhealth
 from base.offload import Pool
-from base.supervise import TaskOwner
+from base.supervise import OnFailure, TaskOwner
 from base.unprivileged import Unprivileged, User
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
 from worker.engine.networks.dns.handover import Handover
@@ -37,6 +39,10 @@ START_S = 15.0
 """Time for the process to start, also on an overloaded host."""
 RELEASE_S = 5.0
 """Time for the process to close a container's sockets."""
+CHECK_S = 2.5
+CHECKS_MAX, FIRST_CHECKS_MAX = 4, 24
+"""A process that misses so many checks in a row hangs; a new one has longer. Checks are counted instead of seconds,
+because the whole host may have been paused."""
 
 
 def open_sockets(
@@ -103,6 +109,7 @@ class DnsServers:
         self._requested = self._acknowledged = 0
         """Numbers of `Sync` messages."""
         self._progress = asyncio.Event()
+        self._checks_left = FIRST_CHECKS_MAX
 
     def start_process(self) -> None:
         """Idempotent. Hosts without containers that need the embedded DNS have no process. Raises OSError."""
@@ -110,6 +117,7 @@ class DnsServers:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._namespaces.mkdir(parents=True, exist_ok=True)
             self._process.start(options={"handover": str(self._socket_path), "namespaces": str(self._namespaces)})
+            self._owner.supervise(self._replace_hung_process, name="liveness", on_failure=OnFailure.RESTART)
             self._started = True
 
     def update(self, keys: Iterable[str], describe: Callable[[str], Update]) -> None:
@@ -181,8 +189,19 @@ class DnsServers:
 
     # --- the process ------------------------------------------------------------------------------------------
 
+    async def _replace_hung_process(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_S)
+            if self._checks_left == 0:
+                self._process.kill()
+                taskhealth.report_failure("dns/process", Unavailable("the DNS process hung, and was killed"))
+                self._checks_left = FIRST_CHECKS_MAX
+            self._checks_left -= 1
+            self._send_sync()
+
     def _connected(self, control: socket.socket) -> None:
         """A new process gets all names before it gets any socket."""
+        self._checks_left = FIRST_CHECKS_MAX
         self._queue = UpdateQueue(control)
         asyncio.get_running_loop().add_reader(control.fileno(), self._read, control)
         self._all_names()
@@ -225,6 +244,7 @@ class DnsServers:
         except (OSError, ValueError):  # the process has died
             asyncio.get_running_loop().remove_reader(control.fileno())
             return
+        self._checks_left = CHECKS_MAX
         if not message.startswith(REFRESH):
             self._acknowledged = max(self._acknowledged, min(number, self._requested))
             self._progress.set()

@@ -36,7 +36,7 @@ from worker.engine.networks.kernel.conntrack import forget_backends, forget_ende
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.kernel.nft import Nft
 from worker.engine.networks.kernel.sysctls import sysctl
-from worker.engine.networks.listenaddresses import HostAddresses, listen_address, number
+from worker.engine.networks.listenaddresses import HostAddresses, absent, listen_address, number
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.meshplan import MeshPlan, on_gateway, udp_gone, udp_opened
@@ -255,6 +255,27 @@ class Ingress:
                 self._held.add((protocol, address, port))
             else:
                 log.warning("published port is also used by another program port=%d/%s", port, protocol)
+
+    def shared_ports(self) -> dict[str, list[str]]:
+        """See `NetworkUsage`. SCTP is left out: most kernels cannot bind it, although they forward it."""
+        shared = {(kind, port) for kind, _, port in self._plan.reserved.values.keys() - self._held if kind != "sctp"}
+        found: dict[str, list[str]] = {}
+        for service in self._plan.published.values() if shared else ():
+            for port in service.entrances:
+                if (port.protocol, port.published) in shared:
+                    found.setdefault(service.id, []).append(f"{port.published}/{port.protocol}")
+        return found
+
+    def absent_addresses(self) -> dict[str, list[str]]:
+        """See `NetworkUsage`."""
+        ingress = self._state.ingress()
+        if ingress is None or self._addresses_s < 0:
+            return {}
+        return {
+            service.id: words
+            for service in self._plan.published.values()
+            if (words := sorted({word for port in service.placed for word in absent(port, ingress, self._addresses)}))
+        }
 
     # --- the proxy ------------------------------------------------------------------------------------------------
 

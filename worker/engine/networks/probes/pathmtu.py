@@ -11,6 +11,8 @@ from dataclasses import dataclass
 
 SIZES = (1500, 1492, 1480, 1476, 1460, 1450, 1440, 1420, 1410, 1400, 1392, 1380, 1370, 1350, 1320, 1300, 1280, 1200)
 """The usual MTUs of Ethernet, PPPoE, tunnels, clouds and VPNs."""
+TOO_SMALL = (1000, 576, 256)
+"""Networks do not adapt to these. They are measured so that such a path is reported."""
 TRIES = 3
 """First one size is tried this often, then all sizes."""
 TRY_S, REPLY_S = 0.4, 2.0
@@ -53,7 +55,9 @@ class PathMtu:
                 path.first, path.raise_s = SIZES[0], now_s + RAISE_S
         path.tries += 1
         path.due_s = now_s + (REPLY_S if path.tries == 2 * TRIES else TRY_S)
-        return (path.first,) if path.tries <= TRIES else tuple(size for size in SIZES if size > path.largest)
+        return (
+            (path.first,) if path.tries <= TRIES else tuple(size for size in SIZES + TOO_SMALL if size > path.largest)
+        )
 
     def replied(self, node: str, size: int, now_s: float) -> None:
         path = self._paths.get(node)
@@ -71,6 +75,11 @@ class PathMtu:
         if not all(self.of(node) for node in responding if node in self._paths):
             return 0
         return min((path.mtu for path in self._paths.values() if path.mtu), default=0)
+
+    def narrowest(self) -> list[str]:
+        """The nodes with the smallest path MTU; none if all measured paths are equal."""
+        mtus = {path.mtu for path in self._paths.values() if path.mtu}
+        return sorted(node for node, path in self._paths.items() if len(mtus) > 1 and path.mtu == min(mtus))
 
     @staticmethod
     def _finish(path: _Path, now_s: float) -> None:

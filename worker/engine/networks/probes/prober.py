@@ -70,6 +70,7 @@ class Prober:
         self._pool = Pool("prober", 1)
         self._detector = Detector()
         self._mtus = PathMtu()
+        self.narrowest = self._mtus.narrowest
         self._paths = paths.Paths()
         self._paths_s = float("-inf")
         self._working: dict[str, tuple[paths.Path, bytes]] = {}

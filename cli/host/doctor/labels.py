@@ -1,0 +1,21 @@
+"""Findings about `shoal.*` labels on this host's containers and volumes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from cli.host.doctor.findings import Finding, warning
+from manager.labels.names import object_warnings
+
+_OF_TASKS = "com.docker.swarm.task.id"
+
+
+def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str, Any]]) -> Iterator[Finding]:
+    """Both as the API lists them. The managers judge the containers of tasks, by their services."""
+    objects = [("container", each["Names"][0].lstrip("/"), each["Labels"] or {}) for each in containers]
+    objects += [("volume", each["Name"], each["Labels"] or {}) for each in volumes]
+    for kind, name, labels in objects:
+        if _OF_TASKS not in labels and (found := object_warnings(kind, labels)):
+            hint = f"set it on the service; a {kind} keeps its labels until it is created again"
+            yield warning("labels", f"{kind} {name}: {'; '.join(found)}", hint)

@@ -1,0 +1,47 @@
+"""Problems of `shoal.*` labels without effect on secrets, configs, networks and nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from api.types.objects import Node, Service, SwarmNetwork
+from api.types.overview import Problem
+from api.types.secret import TYPES
+from api.wire.publishing import OF_NODE
+from manager.labels import follow
+from manager.labels.definitions import FOLLOW
+from manager.labels.names import NAMESPACE, object_warnings
+from manager.store.view import View
+
+HINT: Final = "correct or remove it; the labels are listed in the manual"
+
+
+def label_problems(view: View) -> Iterator[Problem]:
+    for kind, name, warnings in _warnings(view):
+        if warnings:
+            what = f"{kind.capitalize()} {name} has a label without effect"
+            yield Problem(about="labels", what=what, why="; ".join(warnings), hint=HINT)
+
+
+def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
+    for kind in TYPES:
+        for each in view.dependencies(kind):
+            found = object_warnings(kind, each.spec.labels)
+            if follow.names_nothing(view, kind, each):
+                value = each.spec.labels[FOLLOW][:80]
+                found.append(f"label {FOLLOW}: {value!r} is neither true nor the name of an older {kind}")
+            yield kind, each.spec.name, found
+    for network in view.all(SwarmNetwork):
+        yield "network", network.spec.name, object_warnings("network", network.spec.labels)
+    for node in view.all(Node):
+        unused = [name for name in node.spec.labels if name.lower().startswith(NAMESPACE) and not _selects(view, name)]
+        yield "node", node.description.hostname if node.description else node.id, object_warnings("node", unused)
+
+
+def _selects(view: View, label: str) -> bool:
+    """Whether a service names this label of nodes: in a constraint, a placement preference or a label of its own."""
+    return any(
+        f"{OF_NODE}{label}" in f"{service.spec.task_template.placement} {service.spec.labels}"
+        for service in view.all(Service)
+    )

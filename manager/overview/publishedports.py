@@ -1,0 +1,46 @@
+"""Problems of the routing mesh's ports, from the nodes' reports. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from api.types.objects import Node, NodeState, Service
+from api.types.overview import Problem
+from api.types.usage import NetworkUsage, NodeUsage
+from api.wire.publishing import PREFIX
+from manager.overview.datapaths import listed, node_name
+from manager.store.view import View
+
+
+def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
+    ready = [node for node in view.all(Node) if node.status.state is NodeState.READY]
+    reports = [(node, usages[node.id].network if node.id in usages else NetworkUsage()) for node in ready]
+    shared: dict[tuple[str, str], list[str]] = {}
+    for node, report in reports:
+        for service_id, ports in report.shared_ports.items():
+            for port in ports:
+                shared.setdefault((service_id, port), []).append(node_name(node))
+    for (service_id, port), nodes in sorted(shared.items()):
+        if (service := view.get(Service, service_id)) is not None:
+            yield _problem(
+                service,
+                "ports",
+                f"{service.spec.name} publishes port {port[:20]}, which another program uses on {listed(nodes)}",
+                "only one of them gets the connections",
+                f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT",
+            )
+    for service_id, words in reports[0][1].absent_addresses.items() if reports else ():
+        nowhere = set(words).intersection(*(report.absent_addresses.get(service_id, ()) for _, report in reports))
+        if nowhere and (service := view.get(Service, service_id)) is not None:
+            yield _problem(
+                service,
+                "labels",
+                f"{service.spec.name} publishes a port on {listed([word[:80] for word in nowhere])}, "
+                "which no ready node has",
+                "",
+                f"correct the label {PREFIX}PORT, or add the address to a node",
+            )
+
+
+def _problem(service: Service, about: str, what: str, why: str, hint: str) -> Problem:
+    return Problem(about=about, kind="service", id=service.id, name=service.spec.name, what=what, why=why, hint=hint)
