@@ -5,6 +5,9 @@ from __future__ import annotations
 
 from base import diskerrors
 
+KIND_HEADER = "Shoal-Error"
+"""In an error response: the name of its kind. Several kinds share a status."""
+
 
 class ShoalError(Exception):
     """Base of all error kinds.

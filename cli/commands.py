@@ -1,48 +1,65 @@
-"""An operator's commands besides the daemon itself: `shoald COMMAND`. Each is loaded on demand."""
+"""The table of commands. Each is loaded on demand."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from importlib import import_module
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgspec
+if TYPE_CHECKING:
+    from cli.parser import Parser
 
 
-class Command(msgspec.Struct, frozen=True):
-    """`path` is `module:function`: takes the words after the command's name, returns the text for the user. Raises
-    ShoalError."""
-
+class Command(NamedTuple):
     help: str
     entry_point: str
+    """`module:function`, below `cli`. The function takes the words after the command's name, parses them with a
+    `Parser` before it does anything else, and returns the text for the user. It raises ShoalError."""
+
+    @property
+    def is_for_this_host(self) -> bool:
+        return self.entry_point.startswith("host.")
 
     def run(self, words: Sequence[str]) -> str:
         module, _, function = self.entry_point.partition(":")
         run: Callable[[Sequence[str]], str] = getattr(import_module(f"cli.{module}"), function)
         return run(words)
 
+    def parser(self) -> Parser:
+        from cli.parser import DESCRIBE, Described
 
-COMMANDS = {
-    "deploy": Command(
-        "build a Compose file's images, deploy it as a stack, and wait for it", "swarm.deploy.command:main"
-    ),
-    "run": Command("run a one-off command with a service's image, secrets and networks", "swarm.oneoff.command:main"),
-    "debug": Command("repair overlay networks, rotate their keys, or preview rebalancing", "swarm.debug:main"),
-    "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
-    "status": Command(
-        "show rollouts, canaries, schedules, home nodes, autoscaling and waiting tasks", "swarm.status:main"
-    ),
-    "promote": Command("update all tasks of a service to the spec of its canary", "swarm.status:promote"),
-    "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
-    "volume": Command("list, move, back up and restore volumes; fail over to a standby copy", "swarm.volume:main"),
-    "ca": Command("show or rotate the swarm's root CA", "swarm.rootca:main"),
-    "backup": Command("back up the swarm's state to an encrypted file", "host.backup:run_backup"),
-    "restore": Command("restore a swarm from a backup", "host.backup:run_restore"),
-    "import-docker": Command(
-        "import images, volumes, networks and containers from dockerd", "host.dockerimport.command:main"
-    ),
-    "doctor": Command("check this host and its swarm for problems", "host.doctor.command:main"),
-    "recover": Command("list rebuilt records and unknown containers; remove the latter", "host.recover:main"),
-    "open": Command("serve the web UI", "host.open:main"),
-    "install": Command("install and start the systemd service", "host.install:install"),
-    "uninstall": Command("stop and remove the systemd service, and keep all data", "host.install:uninstall"),
+        try:
+            self.run([DESCRIBE])
+        except Described as described:
+            return described.parser
+        raise AssertionError(f"{self.entry_point} has not called Parser.parse")
+
+
+GROUPS: Final = {
+    "Stacks and services": {
+        "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
+        "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
+        "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),
+        "promote": Command("update all tasks of a service to its canary", "swarm.status:promote"),
+        "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
+    },
+    "The swarm": {
+        "volume": Command("list, move, back up and restore volumes; fail over", "swarm.volume:main"),
+        "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
+        "ca": Command("show or rotate the swarm's root CA", "swarm.rootca:main"),
+    },
+    "This host": {
+        "install": Command("install and start the systemd service", "host.install:install"),
+        "uninstall": Command("stop and remove the systemd service, and keep all data", "host.install:uninstall"),
+        "doctor": Command("check this host and its swarm for problems", "host.doctor.command:main"),
+        "open": Command("serve the web UI", "host.open:main"),
+        "backup": Command("back up the managers' state (not volumes) to a file", "host.backup:run_backup"),
+        "restore": Command("restore the managers' state from such a file", "host.backup:run_restore"),
+        "import-docker": Command(
+            "import images, volumes and containers from dockerd", "host.dockerimport.command:main"
+        ),
+        "recover": Command("list or remove containers that have lost their record", "host.recover:main"),
+        "debug": Command("repair overlay networks, or preview rebalancing", "host.debug:main"),
+    },
 }
+COMMANDS: Final = {name: command for group in GROUPS.values() for name, command in group.items()}

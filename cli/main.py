@@ -8,42 +8,107 @@ import os
 import sys
 from collections.abc import Sequence
 
-from api.errors import ShoalError
-from cli.commands import COMMANDS
+from api.errors import NotSupported, ShoalError
+from cli import output
+from cli.commands import COMMANDS, GROUPS
+
+HELP = ("-h", "--help")
+TARGET_FLAGS = {"-H": "--host", "--host": "--host", "-c": "--context", "--context": "--context"}
+USAGE_STATUS = 2
+INTERRUPTED_STATUS = 130
 
 
 def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
-    """Returns the process's exit status."""
+    """Returns the process's exit status. `program`: see `output.program`."""
     words = list(sys.argv[1:] if argv is None else argv)
+    output.program = program
     if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
         sys.stdout.reconfigure(errors="backslashreplace")
-    if not words or words[0] not in COMMANDS:
-        _help()
-        return 0 if {"-h", "--help"} & set(words) else 2
     try:
-        _print(COMMANDS[words[0]].run(words[1:]))
+        return _dispatch(words)
     except ShoalError as error:
-        print(f"{program}: {error.message}", file=sys.stderr)
+        output.error(error.message)
         return 1
+    except KeyboardInterrupt:
+        return INTERRUPTED_STATUS
+
+
+def _dispatch(words: list[str]) -> int:
+    if output.program == "shoald" and words[0].startswith("-"):
+        return _daemon_help()
+    target, words = _leading_target(words)
+    if words[:1] == ["help"] and words[1:]:
+        words = [*words[1:], "--help"]
+    if not words or words[0] in (*HELP, "help"):
+        output.write(sys.stdout, _help())
+        return 0
+    name, *arguments = words
+    if name in ("-v", "--version"):
+        from daemon.version import with_commit
+
+        output.say(f"{output.program} {with_commit()}")
+        return 0
+    if name not in COMMANDS:
+        from cli.parser import suggestion
+
+        kind = "option" if name.startswith("-") else "command"
+        output.error(f"unknown {kind} {name}{suggestion(name, COMMANDS)}\nRun '{output.program} help' for a list.")
+        return USAGE_STATUS
+    command = COMMANDS[name]
+    if command.is_for_this_host:
+        _check_host_command(name, [*target, *arguments])
+    at = arguments.index("--") if "--" in arguments else len(arguments)
+    has_subcommands = bool(target) and bool(command.parser().subcommands)
+    text = command.run([*arguments[:at], *target, *arguments[at:]] if has_subcommands else [*target, *arguments])
+    if text:
+        output.write(sys.stdout, f"{text}\n")
     return 0
 
 
-def _help() -> None:
-    """The commands, and then the long list of the daemon's flags."""
+def _leading_target(words: list[str]) -> tuple[list[str], list[str]]:
+    """As for docker, `-H` and `--context` may come before the command."""
+    target = []
+    while words:
+        flag, equals, value = words[0].partition("=")
+        if flag not in TARGET_FLAGS or not (equals or words[1:]):
+            break
+        target.append(f"{TARGET_FLAGS[flag]}={value if equals else words[1]}")
+        words = words[1 if equals else 2 :]
+    return target, words
+
+
+def _check_host_command(name: str, arguments: Sequence[str]) -> None:
+    """A user with a remote target may believe that the command acts there."""
+    from api.client.target import resolve
+
+    if sys.platform != "linux":
+        raise NotSupported(f"{name} acts on this host, and needs Linux: run it on a node")
+    if not {*HELP} & {*arguments}:
+        with contextlib.suppress(ShoalError):
+            if not (target := resolve()).is_local:
+                output.note(f"note: {name} acts on this host ({os.uname().nodename}), not on {target.name}")
+
+
+def _help() -> str:
+    name = output.program
+    lines = [f"Usage: {name} COMMAND [OPTIONS]"]
+    for title, commands in GROUPS.items():
+        lines += ["", output.styled(f"{title}:", output.BOLD, sys.stdout)]
+        lines += [f"  {command:<15}{each.help}" for command, each in commands.items()]
+    lines += [
+        "",
+        "Commands for stacks and the swarm follow -H, --context and DOCKER_HOST, as",
+        f"docker does. Run '{name} COMMAND --help' for options and examples.",
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def _daemon_help() -> int:
+    """`shoald --help`: the commands, and then the long list of the daemon's flags."""
     from daemon.config import settings
 
-    commands = [f"  {name:<14}{command.help}" for name, command in COMMANDS.items()]
-    _print(
-        "\n".join(["commands (see shoald COMMAND --help):", *commands, "\nWithout a command, it runs the daemon.\n"])
-    )
+    output.write(sys.stdout, f"{_help()}\nWithout a command, shoald runs the daemon.\n\n")
     with contextlib.suppress(SystemExit):
         settings.load(["--help"])
-    _print("")  # flushes the flags, which argparse has only buffered
-
-
-def _print(text: str) -> None:
-    """Print for an operator, who may stop reading (`| head`)."""
-    try:
-        print(text, flush=True)
-    except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # takes the rest of the buffer
+    output.write(sys.stdout, "")  # flushes the flags, which argparse has only buffered
+    return 0

@@ -11,10 +11,8 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Callable, Iterator
-from functools import partial
-from typing import NamedTuple, NoReturn
-from unittest import mock
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from cli.commands import COMMANDS
 from daemon.config import settings
@@ -40,32 +38,15 @@ class Program(NamedTuple):
     arguments: list[Argument]
 
 
-class _HelpRequested(Exception):
-    def __init__(self, parser: argparse.ArgumentParser) -> None:
-        self.parser = parser
-
-
-def _parser_of(run: Callable[[], object]) -> argparse.ArgumentParser:
-    """Each command builds its parser inside its entry point. `run` calls that with --help."""
-
-    def capture(parser: argparse.ArgumentParser, file: object = None) -> NoReturn:
-        raise _HelpRequested(parser)
-
-    with mock.patch.object(argparse.ArgumentParser, "print_help", capture):
-        try:
-            run()
-        except _HelpRequested as requested:
-            return requested.parser
-    raise AssertionError("the command has no --help")
-
-
 def _arguments(parser: argparse.ArgumentParser) -> Iterator[Argument]:
     for action in parser._actions:
         if action.dest == "help" or action.help == argparse.SUPPRESS:
             continue
         choices = tuple(map(str, action.choices or ()))
         if not action.option_strings:
-            yield Argument((" | ".join(choices) or action.dest.upper(),), "", action.help or "", choices)
+            yield Argument(
+                (" | ".join(choices) or str(action.metavar or action.dest.upper()),), "", action.help or "", choices
+            )
             continue
         value = "" if action.nargs in (0, "?") else str(action.metavar or action.dest.upper())
         yield Argument(tuple(action.option_strings), value, action.help or "", choices)
@@ -78,7 +59,7 @@ def _program(name: str, parser: argparse.ArgumentParser) -> Program:
         if action.option_strings and action.required:
             words.append(f"{action.option_strings[-1]} {action.metavar or action.dest.upper()}")
         elif not action.option_strings:
-            word = "|".join(action.choices or ()) or action.dest.upper()
+            word = "|".join(action.choices or ()) or str(action.metavar or action.dest.upper())
             words.append(f"[{word}]" if action.nargs == "?" else word)
     return Program(name, parser.description or "", " ".join(words), arguments)
 
@@ -88,19 +69,14 @@ def daemon() -> Program:
 
 
 def commands() -> list[Program]:
-    return [
-        _program(f"shoald {name}", _parser_of(partial(command.run, ["--help"])))
-        for name, command in sorted(COMMANDS.items())
-    ]
+    return [_program(f"shoal {name}", command.parser()) for name, command in sorted(COMMANDS.items())]
 
 
 def with_subcommands() -> Iterator[Program]:
     for name, command in sorted(COMMANDS.items()):
-        parser = _parser_of(partial(command.run, ["--help"]))
-        yield _program(f"shoald {name}", parser)
-        for action in parser._actions:
-            if isinstance(action, argparse._SubParsersAction):
-                yield from (_program(f"shoald {name} {word}", each) for word, each in action.choices.items())
+        parser = command.parser()
+        yield _program(f"shoal {name}", parser)
+        yield from (_program(f"shoal {name} {word}", each) for word, each in parser.subcommands.items())
 
 
 def reference() -> Iterator[str]:
@@ -109,7 +85,7 @@ def reference() -> Iterator[str]:
 
     yield "# Commands and flags\n"
     yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/commands.md -->\n"
-    yield "`shoald` without a command runs the daemon. For everything else, use the docker CLI.\n"
+    yield "`shoald` runs the daemon, and accepts the commands of `shoal`. For everything else, use the docker CLI.\n"
     for program in with_subcommands():
         yield f"## {program.name}\n\n{program.description}\n\n```\n{program.usage}\n```\n"
         yield "| argument | description |\n|---|---|"

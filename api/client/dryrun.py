@@ -13,11 +13,12 @@ import socketserver
 import threading
 from collections.abc import Iterator
 from http import HTTPStatus
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from api.client.unixhttp import UnixConnection
+from api.client.client import Client
 
 _PATH = re.compile(r"(/v[\d.]+)?/(\w+)(?:/([^/?]+))?(?:/(\w+))?")
 _MADE = ("secrets", "configs", "networks", "services")
@@ -38,32 +39,32 @@ class Change(NamedTuple):
 
 
 class DryRun:
-    """Between a client and the daemon at `target`."""
+    """Between a client and a daemon."""
 
-    def __init__(self, target: Path) -> None:
-        self.target = target
+    def __init__(self, client: Client) -> None:
+        self._client = client
         self.changes: list[Change] = []
         self._lock = threading.Lock()
 
     @contextlib.contextmanager
     def listen(self, path: Path) -> Iterator[None]:
         """Stand in at `path` for the length of a block."""
-        rehearsal = self
+        proxy = self
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
             def do_GET(self) -> None:
-                rehearsal.pass_on(self)
+                proxy.pass_on(self)
 
             def do_HEAD(self) -> None:
-                rehearsal.pass_on(self)
+                proxy.pass_on(self)
 
             def do_POST(self) -> None:
-                rehearsal.write_down(self)
+                proxy.write_down(self)
 
             def do_DELETE(self) -> None:
-                rehearsal.write_down(self)
+                proxy.write_down(self)
 
             def address_string(self) -> str:
                 return "client"
@@ -73,7 +74,7 @@ class DryRun:
 
         with socketserver.ThreadingUnixStreamServer(str(path), Handler) as server:
             server.daemon_threads = True
-            thread = threading.Thread(target=server.serve_forever, name="rehearsal")
+            thread = threading.Thread(target=server.serve_forever, name="dry-run")
             thread.start()
             try:
                 yield
@@ -83,17 +84,16 @@ class DryRun:
 
     def pass_on(self, handler: BaseHTTPRequestHandler) -> None:
         """Pass a question on, and add "made" objects to its response."""
-        connection = UnixConnection(str(self.target))
+        headers = {name: value for name, value in handler.headers.items() if name.lower() != "connection"}
         try:
-            headers = {name: value for name, value in handler.headers.items() if name.lower() != "connection"}
-            connection.request(handler.command, handler.path, headers=headers)
-            response = connection.getresponse()
-            body = response.read()
-        except OSError as error:
-            _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": f"cannot connect to shoald: {error}"})
+            with contextlib.closing(self._client.connect(self._client.timeout_s)) as connection:
+                connection.request(handler.command, handler.path, headers=headers)
+                response = connection.getresponse()
+                body = response.read()
+        except (OSError, HTTPException) as error:
+            message = f"cannot reach the daemon at {self._client.target.name}: {error}"
+            _reply(handler, HTTPStatus.BAD_GATEWAY, {"message": message})
             return
-        finally:
-            connection.close()
         match = _PATH.match(handler.path)
         if response.status == HTTPStatus.OK and match and match[2] in _MADE and not match[3]:
             body = json.dumps([*json.loads(body), *self._made(match[2])]).encode()

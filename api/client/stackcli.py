@@ -13,13 +13,20 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+import base
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
-from base import privileges
 
 DEPLOY_S = 300.0
 POLL_S = 0.1
 """How soon a cancellation is noticed."""
-BECOME = Path(privileges.__file__).with_name("runas.py")
+BECOME = Path(base.__file__).with_name("runas.py")
+
+
+def docker_program() -> str:
+    """Raises NotFound."""
+    if (found := shutil.which("docker")) is None:
+        raise NotFound("the docker CLI is needed for this, and is not in the PATH")
+    return found
 
 
 def stack(
@@ -41,9 +48,7 @@ def stack(
     Raises InvalidArgument with the CLI's complaint, NotFound without a docker CLI, Unavailable after `DEPLOY_S`,
     Cancelled.
     """
-    docker = shutil.which("docker")
-    if docker is None:
-        raise NotFound("the docker CLI is needed for this, and is not in the PATH")
+    docker = docker_program()
     with tempfile.TemporaryDirectory(prefix="shoald-stack-") as empty, tempfile.TemporaryFile() as stdin:
         stdin.write((text or "").encode())  # a file, because `communicate` cannot resume writing after a timeout
         stdin.seek(0)
@@ -53,6 +58,7 @@ def stack(
             os.chown(empty, user, user)
             command = [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
         environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": empty} if foreign else dict(os.environ)
+        environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
         with subprocess.Popen(
             command,
             env={**environment, "DOCKER_HOST": f"unix://{socket}", "DOCKER_CONTEXT": ""},

@@ -251,7 +251,9 @@ class App:
         if status == 304:
             return web.Response(status=304)
         body = msgspec.json.encode({"message": message}) + b"\n"
-        return web.Response(body=body, status=status, content_type="application/json")
+        kind = next((each for each in errors.KINDS if isinstance(error, each)), errors.Internal)
+        headers = {errors.KIND_HEADER: kind.__name__}
+        return web.Response(body=body, status=status, content_type="application/json", headers=headers)
 
 
 async def _quiet(route: Route, request: web.Request) -> web.StreamResponse | Exception:

@@ -423,6 +423,13 @@ class Storage(Api, kw_only=True):
     root_fs: RootFSStorage = msgspec.field(name="RootFS")
 
 
+class ContainerBrief(Api, kw_only=True):
+    """The part of `ContainerInspect` that all API versions have, for clients."""
+
+    state: ContainerState
+    mounts: list[MountPoint]
+
+
 class ContainerInspect(Api, kw_only=True):
     """GET /containers/{id}/json."""
 

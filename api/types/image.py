@@ -78,6 +78,15 @@ class ImageInspect(Api, kw_only=True):
     """The repositories that the image was pulled from or pushed to."""
 
 
+class ImageBrief(Api, kw_only=True):
+    """The part of `ImageInspect` that all API versions have, for clients."""
+
+    id: str = msgspec.field(name="Id")
+    repo_tags: list[str]
+    repo_digests: list[str]
+    config: dict[str, Any]
+
+
 class AttestationStatement(Api, kw_only=True):
     """An item of `GET /images/{name}/attestations`."""
 

@@ -27,6 +27,12 @@ class ObjectView(Api, kw_only=True):
     updated_at: str
 
 
+class SpecView(ObjectView, kw_only=True):
+    """Any object with a spec, such as a secret or config."""
+
+    spec: SpecBody
+
+
 class PlatformView(Api, kw_only=True):
     architecture: str = ""
     os: str = ""

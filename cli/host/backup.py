@@ -10,7 +10,6 @@ Format: `SHOALBK1`, a salt, a nonce, then MessagePack sealed with AES-256-GCM un
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import fcntl
 import os
@@ -30,9 +29,10 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from api.client.unixhttp import UnixConnection
-from api.errors import Conflict, InvalidArgument, NotFound, Unauthorized, Unavailable
-from api.wire.hosts import DEFAULT_HOST, split_host
+from api.client.client import Client, Unreachable
+from api.client.target import local
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauthorized, Unavailable
+from api.wire.hosts import DEFAULT_HOST
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
 from base.mirroredfile import aside_name
@@ -40,6 +40,7 @@ from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
 from ca.tls import channel
+from cli.parser import Parser
 from daemon.config.settings import Config
 from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
@@ -83,7 +84,7 @@ def run_backup(words: Sequence[str]) -> str:
     parser = _parser("backup", "Copy a manager's state into an encrypted file.")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="the manager's API (a unix socket)")
     parser.add_argument("--offline", action="store_true", help="back up the files of a daemon that is not running")
-    given = parser.parse_args(list(words))
+    given = parser.parse(words)
     secret, unlock_key = _secret(given.key_file), _unlock_key(given.unlock_key_file)
     if not given.offline:
         catch_up(given.host)
@@ -97,7 +98,7 @@ def run_restore(words: Sequence[str]) -> str:
     parser = _parser("restore", "Restore a swarm from a backup, with this host as its only manager.")
     parser.add_argument("--advertise-addr", default="", help="address:port of this manager, if it has changed")
     parser.add_argument("--force", action="store_true", help="restore even if the old swarm still has a leader")
-    given = parser.parse_args(list(words))
+    given = parser.parse(words)
     unlock_key = _unlock_key(given.unlock_key_file)
     secret = _secret(given.key_file)
     found = restore(given.data_root, given.file, secret, given.advertise_addr, unlock_key, force=given.force)
@@ -108,8 +109,8 @@ def run_restore(words: Sequence[str]) -> str:
     )
 
 
-def _parser(name: str, what: str) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog=f"shoald {name}", description=what)
+def _parser(name: str, what: str) -> Parser:
+    parser = Parser(name, what, ["swarm.backup --key-file backup.key"])
     parser.add_argument("file", type=Path, help="the backup")
     parser.add_argument("--key-file", type=Path, required=True, help="file whose content is the passphrase or key")
     parser.add_argument("--unlock-key-file", type=Path, help="file with the unlock key of a swarm with autolock")
@@ -142,20 +143,13 @@ def catch_up(host: str) -> None:
 
 def ask(host: str, address: str) -> dict[str, Any]:
     """The daemon's response. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
-    scheme, path, _ = split_host(host)
-    if scheme != "unix":
-        raise InvalidArgument("--host: a backup is taken on the manager itself, through its unix socket")
-    with closing(UnixConnection(path, BARRIER_S)) as connection:
+    with Client(local(host), version="/v1.24", timeout_s=BARRIER_S) as client:
         try:
-            connection.request("GET", f"/v1.24{address}")
-            response = connection.getresponse()
-            body = response.read()
-        except OSError as error:
-            raise Unavailable(f"cannot connect to shoald at {host}: {error}") from None
-    if response.status != 200:
-        raise Unavailable(f"cannot back up this manager now: {body.decode(errors='replace').strip()}")
-    found: dict[str, Any] = msgspec.json.decode(body)
-    return found
+            return client.get(address, dict[str, Any])
+        except Unreachable as error:
+            raise Unavailable(f"cannot connect to shoald at {host}: {error.reason}") from None
+        except ShoalError as error:
+            raise Unavailable(f"cannot back up this manager now: {error.message}") from None
 
 
 def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> Backup:

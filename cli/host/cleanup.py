@@ -7,16 +7,17 @@ data.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import shutil
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from api.client.unixhttp import UnixConnection
-from api.errors import Conflict, Internal, InvalidArgument
+from api.client.client import Client, Unreachable
+from api.client.target import local
+from api.errors import Conflict, Internal, InvalidArgument, NotFound
+from api.types.system import SystemInfo
 from daemon.config import settings as daemon_config
 from daemon.config.replacedocker import CGROUP_PARENT
 from daemon.config.settings import Config
@@ -44,28 +45,20 @@ def settings() -> Config:
 def end_containers(config: Config) -> None:
     """Remove all containers. Raises Conflict for a node of a swarm, whose managers would start tasks elsewhere or lose
     their majority, and if containers run without a daemon."""
-    try:
-        about = _ask("GET", "/info")
-    except OSError:
-        if containers_run(config):
-            raise Conflict(
-                "containers are running, but shoald is not: start it with shoald install, and try again"
-            ) from None
-        return
-    if about["Swarm"]["LocalNodeState"] != "inactive":
-        raise Conflict("this host is a node of a swarm: run docker swarm leave first")
-    for container in _ask("GET", "/containers/json?all=1"):
-        _ask("DELETE", f"/containers/{container['Id']}?force=1&v=1")
-
-
-def _ask(method: str, path: str) -> Any:
-    with closing(UnixConnection(SOCKET)) as connection:
-        connection.request(method, path)
-        response = connection.getresponse()
-        data = response.read()
-    if response.status >= 300 and response.status != 404:
-        raise Internal(f"{method} {path}: {data.decode(errors='replace').strip()}")
-    return json.loads(data) if data else None
+    with Client(local(f"unix://{SOCKET}"), version="/v1.44") as client:
+        try:
+            about = client.get("/info", SystemInfo)
+        except Unreachable:
+            if containers_run(config):
+                raise Conflict(
+                    "containers are running, but shoald is not: start it with shoald install, and try again"
+                ) from None
+            return
+        if about.swarm.local_node_state != "inactive":
+            raise Conflict("this host is a node of a swarm: run docker swarm leave first")
+        for container in client.get("/containers/json", list[dict[str, Any]], all=1):
+            with suppress(NotFound):
+                client.request("DELETE", f"/containers/{container['Id']}", force=1, v=1)
 
 
 def containers_run(config: Config) -> bool:

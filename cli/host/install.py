@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 import shutil
 import socket
@@ -15,6 +14,7 @@ from pathlib import Path
 
 from api.errors import Conflict, Internal, InvalidArgument, Unavailable
 from cli.host import cleanup, replacedocker
+from cli.parser import Parser
 from daemon.config import settings as daemon_config
 from daemon.config.replacedocker import MARKER
 from worker.engine.networks.kernel import nft
@@ -34,8 +34,8 @@ GROUP = "docker"
 def install(words: Sequence[str]) -> str:
     """Returns the text for the user. A second run brings the units up to date, and restarts the daemon; containers run
     on."""
-    parser = argparse.ArgumentParser(
-        prog="shoald install", description="Install, enable and start the systemd service."
+    parser = Parser(
+        "install", examples=["", "--replace-docker"], description="Install, enable and start the systemd service."
     )
     parser.add_argument(
         "--docker-socket", action="store_true", help=f"also listen on {DOCKER_SOCKET}, the default of clients"
@@ -45,7 +45,7 @@ def install(words: Sequence[str]) -> str:
         action="store_true",
         help="take dockerd's place: its socket, unit names, daemon.json, link names, cgroups and /var/lib/docker",
     )
-    given = parser.parse_args(list(words))
+    given = parser.parse(words)
     _need_systemd()
     replaces = given.replace_docker or MARKER.exists()
     config = daemon_config.load(["--replace-docker"]) if replaces else cleanup.settings()
@@ -55,7 +55,7 @@ def install(words: Sequence[str]) -> str:
     if replaces:
         _need_no_dockerd()
         replacedocker.check()
-    program = Path(sys.argv[0]).resolve()
+    program = Path(sys.argv[0]).resolve().with_name("shoald")
     _run("groupadd", "--system", "--force", GROUP)
     if program != PACKAGED:
         for unit in UNITS:
@@ -83,13 +83,11 @@ def install(words: Sequence[str]) -> str:
 
 def uninstall(words: Sequence[str]) -> str:
     """Returns the text for the user."""
-    parser = argparse.ArgumentParser(
-        prog="shoald uninstall", description="Stop and remove the systemd service. All data is kept."
-    )
+    parser = Parser("uninstall", examples=[""], description="Stop and remove the systemd service. All data is kept.")
     parser.add_argument(
         "--purge", action="store_true", help="also remove all containers, images, volumes and networks of this host"
     )
-    given = parser.parse_args(list(words))
+    given = parser.parse(words)
     _need_systemd()
     config = cleanup.settings()
     if given.purge:

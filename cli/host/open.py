@@ -6,7 +6,6 @@ page of its own (`--ui`) for a link instead.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import getpass
 import importlib
@@ -16,12 +15,12 @@ import socket
 import sys
 from collections.abc import Sequence
 
-import msgspec
-
-from api.client.unixhttp import UnixConnection
-from api.errors import Conflict, InvalidArgument, Unavailable
-from api.wire.hosts import DEFAULT_HOST, split_host
+from api.client.client import Client
+from api.client.target import local
+from api.errors import Conflict
+from api.wire.hosts import DEFAULT_HOST
 from base import logsetup, privileges
+from cli.parser import Parser
 
 ADDRESS = "127.0.0.1"
 ASK_S = 5.0
@@ -30,51 +29,34 @@ ASK_S = 5.0
 def main(words: Sequence[str]) -> str:
     """Returns after Ctrl-C, or with the link of `--key`. Raises InvalidArgument, Unavailable (no daemon answers),
     Conflict (the port is taken)."""
-    parser = argparse.ArgumentParser(
-        prog="shoald open", description="Serve the web UI on loopback until Ctrl-C, and print a login link."
+    parser = Parser(
+        "open",
+        examples=["", "--read-only --port 8090"],
+        description="Serve the web UI on loopback until Ctrl-C, and print a login link.",
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     parser.add_argument("--port", type=int, default=0, help="port on loopback (default: a free one)")
     parser.add_argument("--read-only", action="store_true", help="make the web UI read-only")
     parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
-    given = parser.parse_args(list(words))
-    kind, path, _ = split_host(given.host)
-    if kind != "unix":
-        raise InvalidArgument(f"{given.host}: this command supports only unix sockets")
+    given = parser.parse(words)
     user = os.environ.get("SUDO_USER") or getpass.getuser()
-    if given.key:
-        found = _ask(path, "POST", "/ui/keys", {"User": user})
-        return link(found["Address"], found["Key"])
-    _ask(path, "GET", "/version")
+    with Client(local(given.host), version="", timeout_s=ASK_S) as client:
+        if given.key:
+            found = client.post("/ui/keys", dict[str, str], {"User": user})
+            return link(found["Address"], found["Key"])
+        client.request("GET", "/version")
     logsetup.set_up("info")
     try:
         listener = socket.create_server((ADDRESS, given.port))
     except (OSError, OverflowError) as error:
         raise Conflict(f"failed to listen on {ADDRESS}:{given.port}: {error}") from None
-    asyncio.run(_serve(path, listener, user, read_only=given.read_only))
+    asyncio.run(_serve(client.target.path, listener, user, read_only=given.read_only))
     return ""
 
 
 def link(address: str, key: str) -> str:
     """The key is in a part of the address that browsers keep to themselves."""
     return f"{address}#key={key}"
-
-
-def _ask(path: str, method: str, address: str, body: dict[str, str] | None = None) -> dict[str, str]:
-    """The daemon's response. Raises InvalidArgument with its words, Unavailable."""
-    connection = UnixConnection(path, ASK_S)
-    try:
-        headers = {"Content-Type": "application/json"} if body else {}
-        connection.request(method, address, msgspec.json.encode(body) if body else None, headers)
-        response = connection.getresponse()
-        found: dict[str, str] = msgspec.json.decode(response.read())
-    except OSError as error:
-        raise Unavailable(f"cannot connect to shoald at unix://{path}: {error}") from None
-    finally:
-        connection.close()
-    if response.status >= 400:
-        raise InvalidArgument(found.get("message", ""))
-    return found
 
 
 async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bool) -> None:

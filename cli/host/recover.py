@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterator, Sequence
 
-import msgspec
-
+from api.client.client import Client
+from api.client.target import local
 from api.server.routers.recovery import Losses, Removal
 from api.wire.hosts import DEFAULT_HOST
-from cli.swarm.debug import ask
+from cli import output
+from cli.parser import Parser
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises InvalidArgument in the daemon's words, Unavailable without a response."""
-    parser = argparse.ArgumentParser(
-        prog="shoald recover",
+    parser = Parser(
+        "recover",
+        examples=["", "--remove 4f2a9c1e07b3"],
         description="List rebuilt databases, and containers that have no record. Such containers keep running, and "
         "keep their files, until you remove them.",
     )
@@ -26,12 +26,12 @@ def main(words: Sequence[str]) -> str:
         help="remove all of them; the next start also removes unreferenced images, layers and volume mounts",
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
-    given = parser.parse_args(list(words))
-    if not given.remove and not given.remove_all:
-        return "\n".join(describe(msgspec.json.decode(ask(given.host, "losses", "GET"), type=Losses)))
-    body = msgspec.json.encode(Removal(ids=given.remove or [], all=given.remove_all))
-    before = msgspec.json.decode(ask(given.host, "losses/remove", "POST", body), type=Losses)
-    after = msgspec.json.decode(ask(given.host, "losses", "GET"), type=Losses)
+    given = parser.parse(words)
+    with Client(local(given.host), version="") as client:
+        if not given.remove and not given.remove_all:
+            return "\n".join(describe(client.get("/debug/losses", Losses)))
+        before = client.post("/debug/losses/remove", Losses, Removal(ids=given.remove or [], all=given.remove_all))
+        after = client.get("/debug/losses", Losses)
     left = {each.id for each in after.unknown}
     gone = [each.id for each in before.unknown if each.id not in left]
     return "\n".join([*(f"removed {each}" for each in gone), f"{len(left)} unknown containers are left"])
@@ -47,8 +47,8 @@ def describe(losses: Losses) -> Iterator[str]:
         state = "running" if unknown.running else "not running"
         yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
     if losses.unknown:
-        yield "Remove them with: shoald recover --remove ID, or --remove-all"
+        yield f"Remove them with: {output.program} recover --remove ID, or --remove-all"
     elif all(each.whole for each in losses.rebuilt):
         yield "No missing records or unknown containers."
     else:
-        yield "No unknown containers. If nothing is missing, run shoald recover --remove-all"
+        yield f"No unknown containers. If nothing is missing, run {output.program} recover --remove-all"

@@ -5,44 +5,42 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from urllib.parse import quote
 
-import msgspec
-
-from api.client.apiclient import request, socket_of
+from api.client.responses import decode
 from api.errors import InvalidArgument
 from api.types.httpproxy import HttpReport, HttpSettingsChange, InternalCa
-from api.wire.hosts import DEFAULT_HOST
-from cli.swarm.status import printable, route_lines
+from cli import output
+from cli.output import printable
+from cli.parser import Parser
+from cli.swarm.connection import connect
+from cli.swarm.status import route_lines
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises as `apiclient.request`."""
     parser = _parser()
-    given = parser.parse_args(list(words))
-    socket, change = socket_of(given.host), _change(given)
+    given = parser.parse(words)
+    change = _change(given)
     if (given.action == "set") == (change == HttpSettingsChange()):
         parser.error("set needs at least one setting" if given.action == "set" else "settings need the action set")
     if (given.action == "renew") == (given.name is None):
         parser.error("renew needs a host name" if given.name is None else "only renew takes a host name")
-    if given.action == "ca":
-        return msgspec.json.decode(request(socket, "POST", "/swarm/http/ca"), type=InternalCa).certificate.rstrip()
-    if given.action == "renew":
-        request(socket, "POST", f"/swarm/http/renew?host={quote(given.name, safe='', errors='replace')}")
-        return f"renewal of {given.name} requested; shoald http shows the result"
-    if given.action == "set":
-        request(socket, "POST", "/swarm/http/settings", change)
-    content = request(socket, "GET", "/swarm/http")
-    if given.json:
-        return msgspec.json.format(content, indent=2).decode().rstrip()
-    return "\n".join(map(printable, _lines(msgspec.json.decode(content, type=HttpReport))))
+    with connect(given, changes=given.action in ("set", "renew")) as client:
+        if given.action == "ca":
+            return client.post("/swarm/http/ca", InternalCa).certificate.rstrip()
+        if given.action == "renew":
+            client.request("POST", "/swarm/http/renew", host=given.name)
+            return f"renewal of {given.name} requested; {output.program} http shows the result"
+        if given.action == "set":
+            client.request("POST", "/swarm/http/settings", change)
+        content = client.request("GET", "/swarm/http")
+    return output.as_json(content) if given.json else "\n".join(map(printable, _lines(decode(content, HttpReport))))
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="shoald http",
-        description="Show or configure the HTTP proxy for services with the label shoal.http.host. Run it on a "
-        "manager.",
+def _parser() -> Parser:
+    parser = Parser(
+        "http",
+        "Show or configure the HTTP proxy for services with the label shoal.http.host.",
+        ["", "set --acme-directory URL --accept-terms", "renew shop.example.com", "ca >ca.pem"],
     )
     parser.add_argument(
         "action",
@@ -69,7 +67,7 @@ def _parser() -> argparse.ArgumentParser:
         help="keep the X-Forwarded-* headers of these clients; repeatable; '' for none",
     )
     parser.add_argument("--json", action="store_true", help="print the response of GET /swarm/http")
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
+    parser.add_target()
     return parser
 
 
@@ -96,9 +94,10 @@ def _lines(report: HttpReport) -> Iterator[str]:
     if report.trusted_proxies:
         yield f"Trusted:  {', '.join(report.trusted_proxies)}"
     if not report.acme_directory:
-        yield "ACME:     no directory; choose one with shoald http set --acme-directory URL --accept-terms"
+        yield f"ACME:     no directory; choose one with {output.program} http set --acme-directory URL --accept-terms"
     elif not report.acme_terms_accepted:
-        yield f"ACME:     {report.acme_directory}; accept its terms of service with shoald http set --accept-terms"
+        hint = f"accept its terms of service with {output.program} http set --accept-terms"
+        yield f"ACME:     {report.acme_directory}; {hint}"
     else:
         yield f"ACME:     {report.acme_directory}" + (f" ({report.acme_email})" if report.acme_email else "")
     if not report.routes:

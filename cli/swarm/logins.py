@@ -7,7 +7,7 @@ import json
 import subprocess
 from typing import Any, Final
 
-from api.client.remote import docker_config
+from api.client.target import docker_config
 
 HUB: Final = "https://index.docker.io/v1/"
 HELPER_S: Final = 60.0

@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-import argparse
-import contextlib
-import sys
 from collections.abc import Sequence
 
-from api.client.apiclient import socket_of
 from api.client.stackplan import dry_run, evaluate, lines
 from api.errors import InvalidArgument
-from api.wire.hosts import DEFAULT_HOST
+from cli import output
+from cli.parser import STACK, Parser
+from cli.swarm.connection import connect
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises the docker CLI's complaints about the file, NotFound without a docker
-    CLI, and InvalidArgument after printing a plan with a refusal."""
-    parser = argparse.ArgumentParser(prog="shoald plan", description="Preview what `docker stack deploy` would change.")
+    """Raises the docker CLI's complaints about the file, NotFound without a docker CLI, and InvalidArgument after
+    printing a plan with a refusal."""
+    parser = Parser("plan", "Preview what `docker stack deploy` would change.", ["-c stack.yaml shop"])
     parser.add_argument("-c", "--compose-file", action="append", required=True, help="as for docker stack deploy")
     parser.add_argument("--prune", action="store_true", help="as for docker stack deploy")
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
-    parser.add_argument("stack")
-    given = parser.parse_args(list(words))
-    target = socket_of(given.host)
+    parser.add_argument("--show-values", action="store_true", help="also print the values of variables and arguments")
+    parser.add_target()
+    parser.add_argument("stack", metavar=STACK, help="the stack's name")
+    given = parser.parse(words)
     files = [word for file in given.compose_file for word in ("-c", file)]
-    changes = dry_run(target, [*files, *["--prune"] * given.prune, given.stack])
-    results = evaluate(target, changes)
-    text = "\n".join(lines(changes, results)) or "nothing would change"
+    with connect(given, changes=False) as client:
+        client.request("GET", "/_ping")  # over SSH, this opens the connection that the others share
+        changes = dry_run(client, [*files, *["--prune"] * given.prune, given.stack])
+        results = evaluate(client, changes)
+    found = [output.printable(line) for line in lines(changes, results, show_values=given.show_values)]
     refusal = next((result for result in results if result.error), None)
     if refusal is None:
-        return text
-    with contextlib.suppress(BrokenPipeError):
-        sys.stdout.write(f"{text}\n")
-        sys.stdout.flush()
+        return "\n".join(found) or "nothing would change"
+    for line in found:
+        output.say(line)
     raise InvalidArgument(f"docker stack deploy would fail at {refusal.name}: {refusal.error}")

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import argparse
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
-from urllib.parse import quote
 
-import msgspec
-
-from api.client.apiclient import request, socket_of
-from api.errors import InvalidArgument
+from api.client.responses import decode
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
-from api.wire.hosts import DEFAULT_HOST
+from cli import output
+from cli.output import moment, printable
+from cli.parser import SERVICE, STACK, Parser
+from cli.swarm.connection import connect, service_path
+from cli.swarm.services import services_of_stack
 
 NOTE_MAX: Final = 100
 """Characters of a reason in the table; the details of a service have all of it."""
@@ -22,40 +21,39 @@ _LEAVES: Final = {"drain": "drain", "constraint": "constraint", "rebalance": "re
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises as `apiclient.request`."""
-    parser = argparse.ArgumentParser(
-        prog="shoald status",
-        description="Show rollouts, canaries, schedules, home nodes, autoscaling and waiting tasks. Run it on a "
-        "manager.",
+    parser = Parser(
+        "status",
+        "Show rollouts, canaries, schedules, home nodes, autoscaling and waiting tasks.",
+        ["", "shop", "shop_web --json"],
     )
-    parser.add_argument("service", nargs="?", help="name or ID; without it, a table of all services")
+    parser.add_argument(
+        "name",
+        nargs="?",
+        metavar=f"{STACK}|{SERVICE}",
+        help="a stack for a table of its services, or a service for its details (default: all services)",
+    )
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per service")
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
-    given = parser.parse_args(list(words))
-    query = "" if given.service is None else f"?service={_quoted(given.service)}"
-    content = request(socket_of(given.host), "GET", f"/swarm/status{query}")
+    parser.add_target()
+    given = parser.parse(words)
+    with connect(given, changes=False) as client:
+        stack = {each.id for each in services_of_stack(client, given.name)} if given.name is not None else set()
+        content = client.request("GET", "/swarm/status", service=None if stack else given.name)
+    reports = decode(content, list[ServiceReport])
+    if stack:
+        reports = [each for each in reports if each.id in stack]
     if given.json:
-        return msgspec.json.format(content, indent=2).decode().rstrip()
-    reports = msgspec.json.decode(content, type=list[ServiceReport])
-    return table(reports) if given.service is None else details(reports[0])
+        return output.as_json(reports if stack else content)
+    return table(reports) if stack or given.name is None else details(reports[0])
 
 
 def promote(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises as `apiclient.request`."""
-    parser = argparse.ArgumentParser(
-        prog="shoald promote", description="Update all tasks of a service to the spec of its canary."
-    )
-    parser.add_argument("service", help="name or ID")
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of a manager's daemon")
-    given = parser.parse_args(list(words))
-    request(socket_of(given.host), "POST", f"/services/{_quoted(given.service)}/promote")
-    return f"{given.service} is promoted; shoald status {given.service} shows the rollout"
-
-
-def _quoted(service: str) -> str:
-    if not service:
-        raise InvalidArgument("the service's name is empty: docker service ls lists the names")
-    return quote(service, safe="", errors="replace")
+    parser = Parser("promote", "Update all tasks of a service to the spec of its canary.", ["shop_web"])
+    parser.add_argument("service", metavar=SERVICE, help="name or ID")
+    parser.add_target()
+    given = parser.parse(words)
+    with connect(given, changes=True) as client:
+        client.request("POST", f"{service_path(given.service)}/promote")
+    return f"{given.service} is promoted; {output.program} status {given.service} shows the rollout"
 
 
 # --- all services -----------------------------------------------------------------------------------------------------
@@ -67,8 +65,7 @@ def table(reports: Sequence[ServiceReport]) -> str:
         return "the swarm has no services"
     columns = [[title, *(printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
     columns = [column for column in columns if any(column[1:])]
-    padded = [[(cell or "-").ljust(max(map(len, column))) for cell in column] for column in columns]
-    return "\n".join("  ".join(row).rstrip() for row in zip(*padded, strict=True))
+    return output.table(list(zip(*columns, strict=True)))
 
 
 def _canary_cell(report: ServiceReport) -> str:
@@ -102,7 +99,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("TASKS", lambda report: f"{report.running_tasks}/{report.desired_tasks}"),
     ("ROLLOUT", lambda report: report.rollout.state if report.rollout else ""),
     ("CANARY", _canary_cell),
-    ("NEXT RUN", lambda report: _time(report.schedule.next_run) or "none" if report.schedule else ""),
+    ("NEXT RUN", lambda report: moment(report.schedule.next_run) or "none" if report.schedule else ""),
     ("HOME NODES", _homes_cell),
     ("SCALING", lambda report: f"{report.scaling.min}-{report.scaling.max}" if report.scaling else ""),
     ("URL", _url_cell),
@@ -128,7 +125,7 @@ def _service(report: ServiceReport) -> Iterator[str]:
 
 def _rollout(report: ServiceReport) -> Iterator[str]:
     if (rollout := report.rollout) is not None:
-        yield f"{rollout.state}, started {_time(rollout.started_at)}; up-to-date tasks: {rollout.updated_tasks}"
+        yield f"{rollout.state}, started {moment(rollout.started_at)}; up-to-date tasks: {rollout.updated_tasks}"
         yield rollout.message
         if rollout.last_failure:
             yield f"last failure: {rollout.last_failure}"
@@ -142,23 +139,23 @@ def _canary(report: ServiceReport) -> Iterator[str]:
         return
     yield f"{canary.image} is waiting for promotion; {canary.running_tasks} of {canary.count} canary tasks running"
     yield f"promoted: {canary.promoted_image}"
-    yield f"next: shoald promote {report.name}, or docker service rollback {report.name}"
+    yield f"next: {output.program} promote {report.name}, or docker service rollback {report.name}"
 
 
 def _schedule(report: ServiceReport) -> Iterator[str]:
     if (schedule := report.schedule) is None:
         return
     yield schedule.times + (f" ({schedule.zone}), overlap: {schedule.overlap}" if schedule.zone else "")
-    yield f"the swarm starts no runs: {schedule.note}" if schedule.note else f"next run: {_time(schedule.next_run)}"
+    yield f"the swarm starts no runs: {schedule.note}" if schedule.note else f"next run: {moment(schedule.next_run)}"
     if (run := schedule.last_run) is not None:
         how = " by the schedule" if run.scheduled_at else ""
-        end = f"finished {_time(run.finished_at)}" if run.finished_at else "not finished"
+        end = f"finished {moment(run.finished_at)}" if run.finished_at else "not finished"
         tasks = f"{run.completed_tasks} completed, {run.failed_tasks} failed"
-        yield f"last run: started{how} {_time(run.started_at)}, {end}; {tasks}"
+        yield f"last run: started{how} {moment(run.started_at)}, {end}; {tasks}"
     if schedule.queued:
-        yield f"queued: {_time(schedule.queued)}"
+        yield f"queued: {moment(schedule.queued)}"
     if schedule.last_skipped:
-        yield f"last skipped: {_time(schedule.last_skipped)}"
+        yield f"last skipped: {moment(schedule.last_skipped)}"
 
 
 def _scaling(report: ServiceReport) -> Iterator[str]:
@@ -168,7 +165,7 @@ def _scaling(report: ServiceReport) -> Iterator[str]:
     paused = "; paused during an update and at 0 replicas" if scaling.paused else ""
     yield f"{scaling.min} to {scaling.max} tasks at {targets}{paused}"
     if scaling.last_change:
-        yield f"last change: {_time(scaling.last_change)}, {scaling.last_reason}"
+        yield f"last change: {moment(scaling.last_change)}, {scaling.last_reason}"
 
 
 def route_lines(route: RouteReport | None) -> Iterator[str]:
@@ -182,11 +179,11 @@ def route_lines(route: RouteReport | None) -> Iterator[str]:
 
 def _certificate(certificate: CertificateReport) -> str:
     states = {"valid": "valid until ", "expired": "expired ", "missing": "none yet"}
-    parts = [states.get(certificate.state, "") + _time(certificate.not_after)]
+    parts = [states.get(certificate.state, "") + moment(certificate.not_after)]
     if certificate.error:
         parts.append(certificate.error)
     if next_time := certificate.retry_at or certificate.renews_at:
-        parts.append(f"{'next attempt' if certificate.retry_at else 'renewal'} {_time(next_time)}")
+        parts.append(f"{'next attempt' if certificate.retry_at else 'renewal'} {moment(next_time)}")
     return "; ".join(parts)
 
 
@@ -207,12 +204,14 @@ def _task(each: WaitReport) -> str:
 
 def _waiting(report: ServiceReport) -> Iterator[str]:
     for each in report.waiting:
-        yield f"{_task(each)}, since {_time(each.since)}: {each.reason}" + (f". Hint: {each.hint}" if each.hint else "")
+        yield f"{_task(each)}, since {moment(each.since)}: {each.reason}" + (
+            f". Hint: {each.hint}" if each.hint else ""
+        )
 
 
 def _leaving(report: ServiceReport) -> Iterator[str]:
     for each in report.leaving:
-        deadline = f"; stops by {_time(each.deadline)}" if each.deadline else ""
+        deadline = f"; stops by {moment(each.deadline)}" if each.deadline else ""
         yield f"{_task(each)} ({_LEAVES.get(each.cause, each.cause)}): {each.reason}{deadline}"
 
 
@@ -234,12 +233,3 @@ SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] 
     ("Problems", _problems),
 )
 """A section without lines is left out."""
-
-
-def _time(text: str) -> str:
-    return f"{text[:10]} {text[11:19]} UTC" if text else ""
-
-
-def printable(text: str) -> str:
-    """Labels and error messages are users' text, and must not control the terminal."""
-    return "".join(char if char.isprintable() else " " for char in text)

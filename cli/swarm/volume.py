@@ -8,16 +8,16 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
-from urllib.parse import quote
 
-import msgspec
-
-from api.client.apiclient import request, socket_of
-from api.errors import InvalidArgument, Unavailable
+from api.client.client import Client
+from api.errors import Internal, InvalidArgument, NotFound, Unavailable
 from api.types.volumeviews import BackupBody, Restored, SnapshotView, SwarmVolumes, TransferBody, TransferView
-from api.wire.hosts import DEFAULT_HOST
+from cli import output
+from cli.output import printable
+from cli.parser import NODE, SERVICE, Parser
+from cli.progress import Progress, waiting
 from cli.swarm import volumetext as text
-from cli.swarm.status import printable
+from cli.swarm.connection import connect
 
 T = TypeVar("T")
 
@@ -28,39 +28,41 @@ CREDENTIALS_MAX: Final = 500 << 10
 
 
 def main(words: Sequence[str]) -> str:
-    """Returns the text for the user. Raises as `apiclient.request`."""
-    given = _parser().parse_args(list(words))
-    run: Callable[[argparse.Namespace], str] = given.run
+    given = _parser().parse(words)
+    run: Callable[[Client, argparse.Namespace], str] = given.run
     try:
-        return run(given)
+        with connect(given, changes=run not in (_ls, _backups) and not getattr(given, "dry_run", False)) as client:
+            return run(client, given)
     except KeyboardInterrupt:
-        raise Unavailable("interrupted; shoald volume ls shows what continues in the background") from None
+        raise Unavailable(f"interrupted; {output.program} volume ls shows what continues in the background") from None
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="shoald volume",
-        description="List, move, back up and restore local volumes. On a manager this covers the whole swarm.",
+def _parser() -> Parser:
+    parser = Parser(
+        "volume",
+        "List, move, back up and restore local volumes. On a manager this covers the whole swarm.",
+        ["ls", "backup shop_db", "restore shop_db --replace"],
     )
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
 
-    def command(name: str, run: Callable[[argparse.Namespace], str], purpose: str) -> argparse.ArgumentParser:
-        made = commands.add_parser(name, help=purpose, description=f"{purpose[0].upper()}{purpose[1:]}.")
-        made.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
+    def command(name: str, run: Callable[[Client, argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
+        description = f"{purpose[0].upper()}{purpose[1:]}."
+        made = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        made.add_target()
         made.set_defaults(run=run)
         return made
 
-    ls = command("ls", _ls, "list volumes with node, size, service, last backup and standby age")
-    ls.add_argument("service", nargs="?", default="", help="only the volumes of this service")
+    ls = command("ls", _ls, "list volumes with node, size, service, last backup and standby age", "", "shop_db")
+    ls.add_argument("service", nargs="?", default="", metavar=SERVICE, help="only the volumes of this service")
     ls.add_argument("--json", action="store_true", help="print JSON")
-    move = command("move", _move, "move a service's volumes to another node, with its task")
-    failover = command("failover", _failover, "start a service from its standby copy")
-    adopt = command("adopt", _adopt, "make the volumes on a node the data of a service")
+    move = command("move", _move, "move a service's volumes to another node, with its task", "shop_db w2")
+    failover = command("failover", _failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db")
+    adopt = command("adopt", _adopt, "make the volumes on a node the data of a service", "shop_db w2")
     for each in (move, failover, adopt):
-        each.add_argument("service", help="name or ID")
+        each.add_argument("service", metavar=SERVICE, help="name or ID")
         each.add_argument("--dry-run", action="store_true", help="only show what would happen")
-    move.add_argument("node", nargs="?", default="", help="the target; by default the best node")
-    adopt.add_argument("node", help="the node that has the data")
+    move.add_argument("node", nargs="?", default="", metavar=NODE, help="the target; by default the best node")
+    adopt.add_argument("node", metavar=NODE, help="the node that has the data")
     adopt.add_argument(
         "--copy",
         action="append",
@@ -68,12 +70,18 @@ def _parser() -> argparse.ArgumentParser:
         help="use a volume with another name, such as data.old-TIME; can be repeated",
     )
     failover.add_argument("--force", action="store_true", help="also if the node with the current copy is up")
-    backup = command("backup", _backup, "make a backup now")
-    backups = command("backups", _backups, "list the backups in a repository")
-    restore = command("restore", _restore, "restore a backup into new volumes")
+    backup = command("backup", _backup, "make a backup now", "shop_db")
+    backups = command("backups", _backups, "list the backups in a repository", "shop_db")
+    restore = command(
+        "restore",
+        _restore,
+        "restore a backup into new volumes",
+        "shop_db --to db-copy",
+        "shop_db --snapshot 4f2a9c1e --replace",
+    )
     for each in (backup, backups, restore):
         optional = {"nargs": "?", "default": ""} if each is backups else {}
-        each.add_argument("name", help="a service, or any name for a backup without one", **optional)  # type: ignore[arg-type]
+        each.add_argument("name", metavar=SERVICE, help="a service, or any name for a backup without one", **optional)  # type: ignore[arg-type]
         each.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
         each.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
         each.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
@@ -98,97 +106,78 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _call(given: argparse.Namespace, path: str, kind: type[T], body: object = None) -> T:
-    method, timeout_s = ("GET", PATIENCE_S) if body is None else ("POST", None)
-    content = request(socket_of(given.host), method, f"/swarm/volumes{path}", body, timeout_s)
-    return msgspec.json.decode(content, type=kind)
+def _post(client: Client, path: str, kind: type[T], body: object) -> T:
+    with client.timeout(None):
+        return client.post(f"/swarm/volumes{path}", kind, body)
 
 
-def _polled(given: argparse.Namespace, path: str, kind: type[T]) -> T:
+def _polled(client: Client, path: str, kind: type[T], **query: object) -> T:
+    """A new leader may not know a transfer yet."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         time.sleep(POLL_S)
         try:
-            return _call(given, path, kind)
-        except (InvalidArgument, Unavailable):
+            return client.get(f"/swarm/volumes{path}", kind, None, **query)
+        except (Internal, NotFound, Unavailable):
             if time.monotonic() > deadline:
                 raise
 
 
-class _Progress:
-    """Prints each new line once, to standard error."""
-
-    def __init__(self) -> None:
-        self._last = ""
-
-    def show(self, line: str) -> None:
-        if line and line != self._last:
-            sys.stderr.write(f"{printable(line)}\n")
-        self._last = line
-
-
-def _warn(*warnings: str) -> None:
-    for warning in filter(None, warnings):
-        sys.stderr.write(f"warning: {printable(warning)}\n")
-
-
-def _json(value: object) -> str:
-    return msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
-
-
-def _ls(given: argparse.Namespace) -> str:
-    found = _call(given, f"?size=1&service={quote(given.service, safe='', errors='replace')}", SwarmVolumes)
+def _ls(client: Client, given: argparse.Namespace) -> str:
+    found = client.get("/swarm/volumes", SwarmVolumes, size=1, service=given.service)
     if given.json:
-        return _json(found)
-    _warn(*found.warnings)
+        return output.as_json(found)
+    output.warn(*found.warnings)
     return text.volume_table(found.volumes, time.time_ns())
 
 
-def _move(given: argparse.Namespace) -> str:
+def _move(client: Client, given: argparse.Namespace) -> str:
     body = TransferBody(service=given.service, slot=given.slot, node=given.node, dry_run=given.dry_run)
-    started = _call(given, "/move", TransferView, body)
+    started = _post(client, "/move", TransferView, body)
     what = f"{', '.join(started.volumes)} from {started.source} to {started.target}"
     if given.dry_run or given.detach:
-        return f"would move {what}" if given.dry_run else f"moving {what}; shoald volume ls shows the progress"
-    _follow(given, started)
+        return (
+            f"would move {what}" if given.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
+        )
+    _follow(client, started)
     return f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
 
 
-def _failover(given: argparse.Namespace) -> str:
+def _failover(client: Client, given: argparse.Namespace) -> str:
     body = TransferBody(service=given.service, slot=given.slot, force=given.force, dry_run=given.dry_run)
-    started = _call(given, "/failover", TransferView, body)
+    started = _post(client, "/failover", TransferView, body)
     loss = text.loss(started, time.time_ns())
     if given.dry_run or given.detach:
         return f"{given.service} {'would start' if given.dry_run else 'starts'} on {started.target}. {loss}"
-    sys.stdout.write(f"{loss}\n")
-    sys.stdout.flush()
-    _follow(given, started)
+    output.say(loss)
+    _follow(client, started)
     return (
         f"{given.service} starts on {started.target}. {started.source} keeps its data as "
         f"{', '.join(started.old_copies)} until you remove it"
     )
 
 
-def _adopt(given: argparse.Namespace) -> str:
+def _adopt(client: Client, given: argparse.Namespace) -> str:
     body = TransferBody(
         service=given.service, slot=given.slot, node=given.node, copies=given.copy or [], dry_run=given.dry_run
     )
-    started = _call(given, "/adopt", TransferView, body)
+    started = _post(client, "/adopt", TransferView, body)
     if not given.dry_run:
-        _follow(given, started)
+        _follow(client, started)
     return (
         f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
-        f"{started.target}. Any replaced data is kept; shoald volume ls lists it"
+        f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
     )
 
 
-def _follow(given: argparse.Namespace, transfer: TransferView) -> None:
-    progress = _Progress()
-    while transfer.state != "done":
-        if transfer.state == "failed":
-            raise Unavailable(f"the {transfer.kind} to {transfer.target} failed: {printable(transfer.message)}")
-        progress.show(text.transfer(transfer))
-        transfer = _polled(given, f"/transfers/{transfer.id}", TransferView)
+def _follow(client: Client, transfer: TransferView) -> None:
+    with Progress(sys.stderr) as progress:
+        while transfer.state != "done":
+            if transfer.state == "failed":
+                raise Unavailable(f"the {transfer.kind} to {transfer.target} failed: {printable(transfer.message)}")
+            progress.show(text.transfer(transfer))
+            transfer = _polled(client, f"/transfers/{transfer.id}", TransferView)
+        progress.show("")
 
 
 def _backup_body(given: argparse.Namespace) -> BackupBody:
@@ -215,27 +204,31 @@ def _backup_body(given: argparse.Namespace) -> BackupBody:
     )
 
 
-def _backup(given: argparse.Namespace) -> str:
-    if made := _call(given, "/backup", list[SnapshotView], _backup_body(given)):
-        _warn(made[0].warning)
+def _backup(client: Client, given: argparse.Namespace) -> str:
+    with waiting(f"backing up {given.name}"):
+        made = _post(client, "/backup", list[SnapshotView], _backup_body(given))
+    if made:
+        output.warn(made[0].warning)
         return f"made snapshot {made[0].id} of {', '.join(made[0].volumes)}"
     if given.detach:
-        return "the backup has started; shoald volume ls shows the progress"
-    progress, path = _Progress(), f"?service={quote(given.name, safe='', errors='replace')}"
+        return f"the backup has started; {output.program} volume ls shows the progress"
     watched: set[tuple[str, str]] | None = None
-    while True:
-        rows = [row for row in _polled(given, path, SwarmVolumes).volumes if row.backup is not None]
-        if watched is None:
-            watched = {(row.name, row.slots[0]) for row in rows if not given.slot or _has_slot(row.slots, given.slot)}
-        backups = {row.slots[0]: row.backup for row in rows if row.backup and (row.name, row.slots[0]) in watched}
-        if not any(each.running for each in backups.values()):
-            break
-        progress.show(
-            "; ".join(f"{slot}: {text.running_backup(each)}" for slot, each in backups.items() if each.running)
-        )
+    with Progress(sys.stderr) as progress:
+        while True:
+            rows = [row for row in _polled(client, "", SwarmVolumes, service=given.name).volumes if row.backup]
+            if watched is None:
+                watched = {
+                    (row.name, row.slots[0]) for row in rows if not given.slot or _has_slot(row.slots, given.slot)
+                }
+            backups = {row.slots[0]: row.backup for row in rows if row.backup and (row.name, row.slots[0]) in watched}
+            progress.show(
+                "; ".join(f"{slot}: {text.running_backup(each)}" for slot, each in backups.items() if each.running)
+            )
+            if not any(each.running for each in backups.values()):
+                break
     if errors := [f"the backup of {slot} failed: {each.error}" for slot, each in backups.items() if each.error]:
         raise Unavailable(printable("; ".join(errors)))
-    _warn(*(each.warning for each in backups.values()))
+    output.warn(*(each.warning for each in backups.values()))
     return "\n".join(
         f"made snapshot {each.snapshot} of {slot}; it was frozen for {each.freeze_seconds:.2f} s"
         for slot, each in backups.items()
@@ -246,16 +239,17 @@ def _has_slot(slots: Sequence[str], number: int) -> bool:
     return any(each.endswith(f".{number}") for each in slots)
 
 
-def _backups(given: argparse.Namespace) -> str:
-    found = _call(given, "/snapshots", list[SnapshotView], _backup_body(given))
-    return _json(found) if given.json else text.snapshot_table(found)
+def _backups(client: Client, given: argparse.Namespace) -> str:
+    found = _post(client, "/snapshots", list[SnapshotView], _backup_body(given))
+    return output.as_json(found) if given.json else text.snapshot_table(found)
 
 
-def _restore(given: argparse.Namespace) -> str:
-    restored = _call(given, "/restore", Restored, _backup_body(given))
+def _restore(client: Client, given: argparse.Namespace) -> str:
+    with waiting(f"restoring {given.name}"):
+        restored = _post(client, "/restore", Restored, _backup_body(given))
     if restored.transfer is not None:
-        _follow(given, restored.transfer)
+        _follow(client, restored.transfer)
     line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.set_aside:
         return f"{line}. The replaced data is kept as {', '.join(restored.set_aside)}"
-    return f"{line}. Any replaced data is kept; shoald volume ls lists it" if given.replace else line
+    return f"{line}. Any replaced data is kept; {output.program} volume ls lists it" if given.replace else line

@@ -7,11 +7,7 @@ from collections.abc import Sequence
 from api.types.volumeviews import BackupView, CopyProgress, SnapshotView, StandbyView, SwarmVolume, TransferView
 from base.clock import NS, parse_time
 from base.text import human_size
-from cli.swarm.status import printable
-
-
-def moment(time: str) -> str:
-    return f"{time[:10]} {time[11:19]} UTC"
+from cli.output import moment, printable, table
 
 
 def age(time: str, now: int) -> str:
@@ -20,13 +16,6 @@ def age(time: str, now: int) -> str:
         if seconds >= 2 * size:
             return f"{seconds // size} {unit}"
     return f"{seconds} s"
-
-
-def table(rows: Sequence[Sequence[str]]) -> str:
-    """The first row has the titles."""
-    cells = [[printable(cell) or "-" for cell in row] for row in rows]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
 
 
 def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:

@@ -18,6 +18,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
+from api.client.aio import AsyncClient, pieces
 from api.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable
 from api.server.errormap import status_of
 from api.wire import versions
@@ -26,7 +27,6 @@ from base.ipc.socketpairs import PairServer
 from base.supervise import alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
-from daemon.ui.daemonapi import DaemonApi, pieces
 from daemon.ui.feed import feed
 from daemon.ui.sessions import Session, Sessions
 from daemon.ui.stacks import StackFile, Stacks
@@ -54,7 +54,7 @@ class UiBackend:
             cli_user: see `stackcli.stack`.
         """
         self.sessions = Sessions(time.monotonic)
-        self._api = DaemonApi(path)
+        self._api = AsyncClient(path)
         self._stacks = Stacks(path, self._api, cli_user)
         self._read_only = read_only
         self.answering = PairServer("page", self._serve, CONNECTIONS_MAX)

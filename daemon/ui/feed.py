@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import msgspec
 
+from api.client.aio import AsyncClient, pieces
 from api.errors import Unavailable
-from daemon.ui.daemonapi import DaemonApi, pieces
 
 AGAIN_S = 1.0
 """Pause between two attempts to reach the daemon."""
@@ -32,7 +32,7 @@ EVENTS = {
 Send = Callable[[bytes], Awaitable[None]]
 
 
-async def feed(api: DaemonApi, send: Send) -> None:
+async def feed(api: AsyncClient, send: Send) -> None:
     """Until cancelled, or `send` raises: the browser is gone."""
     turn = asyncio.Lock()
 
@@ -45,7 +45,7 @@ async def feed(api: DaemonApi, send: Send) -> None:
         group.create_task(_events(api, send_whole))
 
 
-async def _overview(api: DaemonApi, send: Send) -> None:
+async def _overview(api: AsyncClient, send: Send) -> None:
     """Send the swarm's overview, again and again: the daemon may restart, and the host may join or leave a swarm."""
     reported = b""
     while True:
@@ -65,7 +65,7 @@ async def _overview(api: DaemonApi, send: Send) -> None:
         await asyncio.sleep(AGAIN_S)
 
 
-async def _events(api: DaemonApi, send: Send) -> None:
+async def _events(api: AsyncClient, send: Send) -> None:
     query = "filters=" + urllib.parse.quote(msgspec.json.encode(EVENTS).decode())
     while True:
         try:

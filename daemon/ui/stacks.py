@@ -13,17 +13,20 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 from urllib.parse import quote
 
 import msgspec
 
+from api.client.aio import AsyncClient
+from api.client.client import Client
 from api.client.stackcli import stack
-from api.client.stackplan import describe, dry_run
-from api.errors import InvalidArgument, Unavailable, Upstream
+from api.client.stackplan import dry_run, evaluate, lines
+from api.client.target import Target
+from api.errors import InvalidArgument, ShoalError, Unavailable, Upstream
 from api.types.base import Api
+from api.types.swarm_views import SpecView
 from base.offload import Pool
-from daemon.ui.daemonapi import DaemonApi
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 
 NAMESPACE = "com.docker.stack.namespace"
@@ -44,7 +47,7 @@ class StackFile(Api):
 class Stacks:
     """Of the daemon at `socket`."""
 
-    def __init__(self, socket: str, api: DaemonApi, user: int | None = None) -> None:
+    def __init__(self, socket: str, api: AsyncClient, user: int | None = None) -> None:
         """`user`: see `stackcli.stack`."""
         self._user = user
         self._socket = Path(socket)
@@ -55,8 +58,8 @@ class Stacks:
     async def file(self, name: str) -> StackFile:
         """The compose file of the latest deployment from the web UI; empty if there was none."""
         kept = await self._kept(name)
-        latest = max(kept, key=lambda config: str(config["CreatedAt"]), default=None)
-        return StackFile(file=base64.b64decode(latest["Spec"]["Data"]).decode() if latest is not None else "")
+        latest = max(kept, key=lambda config: config.created_at, default=None)
+        return StackFile(file=base64.b64decode(latest.spec["Data"]).decode() if latest is not None else "")
 
     async def plan(self, name: str, wanted: StackFile) -> list[str]:
         """The changes of a deployment, a line each. Raises as `deploy`."""
@@ -64,8 +67,9 @@ class Stacks:
         return await self._run(partial(self._plan, name, wanted.file))
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
-        changes = dry_run(self._socket, ["--prune", "-c", "-", name], text, self._user, cancelled)
-        return list(describe(self._socket, changes))
+        with Client(Target(f"unix://{self._socket}")) as client:
+            changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
+            return list(lines(changes, evaluate(client, changes)))
 
     async def deploy(self, name: str, wanted: StackFile) -> None:
         """Services that are no longer in the file are removed.
@@ -77,7 +81,7 @@ class Stacks:
         await self._run(partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user))
         try:
             await self._keep(name, wanted.file)
-        except (Unavailable, Upstream) as error:
+        except ShoalError as error:
             raise Upstream(
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
             ) from error
@@ -108,23 +112,18 @@ class Stacks:
         """The new file first, so that at no time there is none."""
         data, old = text.encode(), await self._kept(name)
         title = _config_name(name, data)
-        if all(config["Spec"]["Name"] != title for config in old):
+        if all(config.spec["Name"] != title for config in old):
             labels = {NAMESPACE: name, SOURCE: "true"}
-            await self._api.ask(
-                "configs/create", {"Name": title, "Labels": labels, "Data": base64.b64encode(data).decode()}
-            )
+            spec = {"Name": title, "Labels": labels, "Data": base64.b64encode(data).decode()}
+            await self._api.call("POST", "configs/create", object, spec)
         for config in old:
-            if config["Spec"]["Name"] != title:
-                async with self._api.request("DELETE", f"configs/{config['ID']}"):
+            if config.spec["Name"] != title:
+                async with self._api.request("DELETE", f"configs/{config.id}"):
                     pass  # a config that stays is a former file, and the next deployment tries again
 
-    async def _kept(self, name: str) -> list[dict[str, Any]]:
+    async def _kept(self, name: str) -> list[SpecView]:
         filters = quote(msgspec.json.encode({"label": [f"{NAMESPACE}={name}", f"{SOURCE}=true"]}))
-        async with self._api.request("GET", "configs", query=f"filters={filters}") as response:
-            found = msgspec.json.decode(await response.read())
-            if response.status != 200:
-                raise Upstream(str(found["message"]))
-            return list(found)
+        return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
 
 
 def _config_name(name: str, data: bytes) -> str:

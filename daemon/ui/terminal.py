@@ -7,17 +7,17 @@ import asyncio
 import contextlib
 import re
 
+from api.client.aio import AsyncClient
 from api.errors import Upstream
 from base.ipc.channel import Channel
 from base.supervise import alongside
-from daemon.ui.daemonapi import DaemonApi
 
 READ_BYTES = 64 * 1024
 SIZE = re.compile(r"(\d{1,4})x(\d{1,4})")
 SHELL = 'for s in bash ash sh; do command -v "$s" >/dev/null && exec "$s"; done'
 
 
-async def shell(api: DaemonApi, path: str, line: Channel, size: str) -> None:
+async def shell(api: AsyncClient, path: str, line: Channel, size: str) -> None:
     """Run the shell until it ends or the browser disconnects. `path`: `containers/ID` or `tasks/ID`. Raises
     Upstream."""
     first = SIZE.fullmatch(size)
@@ -26,7 +26,7 @@ async def shell(api: DaemonApi, path: str, line: Channel, size: str) -> None:
     command = {"Env": ["TERM=linux"], "Cmd": ["sh", "-c", SHELL]}
     kind, _, name = path.partition("/")
     task = f"task/{name}/" if kind == "tasks" else ""
-    made = await api.ask(f"containers/{task or name + '/'}exec", body | command)
+    made = await api.call("POST", f"containers/{task or name + '/'}exec", dict[str, str], body | command)
     running = f"exec/{task}{made['Id']}"
     reader, writer = await api.take_over(f"{running}/start", {"Tty": True} | screen)
 
@@ -42,7 +42,7 @@ async def shell(api: DaemonApi, path: str, line: Channel, size: str) -> None:
                 await writer.drain()
             elif now := SIZE.fullmatch(message):
                 with contextlib.suppress(Upstream):  # the shell has just ended
-                    await api.ask(f"{running}/resize?w={now[1]}&h={now[2]}", None)
+                    await api.call("POST", f"{running}/resize", object, query=f"w={now[1]}&h={now[2]}")
 
     try:
         async with alongside(show()) as showing, alongside(hear()) as hearing:

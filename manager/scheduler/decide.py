@@ -19,6 +19,7 @@ import msgspec
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from api.wire import constraints
+from api.wire.taskerrors import NO_SUITABLE_NODE
 from base.clock import NS
 from base.diskerrors import NO_SPACE
 from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
@@ -173,8 +174,8 @@ class _Checks:
         most_first = sorted(zip(PIPELINE, self._refused, strict=True), key=lambda each: -each[1])
         parts = "; ".join(stage.explain(count) for stage, count in most_first if count)
         if self._chosen:
-            return parts or "no suitable node"
-        return f"no suitable node ({parts})" if parts else "no suitable node"
+            return parts or NO_SUITABLE_NODE
+        return f"{NO_SUITABLE_NODE} ({parts})" if parts else NO_SUITABLE_NODE
 
 
 def _ranking(task: Task, failures: Failures) -> Callable[[NodeInfo], Rank]:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import STOP_GRACE_NS, PortConfig
+from api.wire.taskerrors import non_zero_exit
 
 STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
 """The results of a health check (v1.24 section 3.1, `Health.Status`)."""
@@ -189,7 +190,7 @@ def _over(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
         return Step(status=failure(status, "task: container is not running", now_ns))
     if seen.exit_code == 0 and not seen.error:
         return _reach(TaskState.COMPLETE, status, seen, now_ns)
-    error = f"task: non-zero exit ({seen.exit_code})"
+    error = non_zero_exit(seen.exit_code)
     ended = failure(status, f"{error}: {seen.error}" if seen.error else error, now_ns)
     return Step(status=replace(ended, container_id=seen.container_id, exit_code=seen.exit_code))
 

@@ -6,7 +6,6 @@ so an interrupted command can be run again.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
 import sys
@@ -22,6 +21,7 @@ from cli.host.dockerimport.plan import planned
 from cli.host.dockerimport.report import Reporter, summary
 from cli.host.dockerimport.source import KINDS
 from cli.host.dockerimport.target import Engine
+from cli.parser import Parser
 
 DATA_ROOT = "/var/lib/docker"
 _SOCKET = "unix://"
@@ -30,7 +30,7 @@ _SOCKET = "unix://"
 def main(words: Sequence[str]) -> str:
     """Returns the summary. Raises Upstream after the summary if any object failed, and the reason if the import can't
     begin."""
-    given = _parser().parse_args(list(words))
+    given = _parser().parse(words)
     if os.geteuid() != 0:
         raise Forbidden("import-docker needs to be run as root: it reads and writes files of both engines")
     kinds = [kind for kind in KINDS if getattr(given, f"{kind}s")] or list(KINDS)
@@ -65,9 +65,10 @@ def data_root(source: str) -> Path:
     return Path(Engine(source, version="").get("/info")["DockerRootDir"])
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="shoald import-docker",
+def _parser() -> Parser:
+    parser = Parser(
+        "import-docker",
+        examples=["--dry-run", ""],
         description="Copy images, volumes, networks and containers from this host's dockerd, which is not changed.",
     )
     parser.add_argument(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import sys
@@ -34,6 +33,7 @@ from cli.host.doctor import (
 )
 from cli.host.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
 from cli.host.doctor.hostfacts import PortWanted
+from cli.parser import Parser
 from daemon.config import settings as daemon_config
 from daemon.config.settings import DEFAULT_CONFIG_FILE, Config
 from daemon.stackdump import THREADS_FILE
@@ -51,15 +51,16 @@ def main(words: Sequence[str]) -> str:
 
     Raises InvalidArgument for users without the rights for the checks.
     """
-    parser = argparse.ArgumentParser(
-        prog="shoald doctor",
+    parser = Parser(
+        "doctor",
+        examples=["", "--json"],
         description="Check this host and its swarm for problems. Runs a test container, and removes it.",
     )
     parser.add_argument("-H", "--host", default="", help="unix socket of the daemon (default: as configured)")
     parser.add_argument("--config-file", default="", help=f"the daemon's settings (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--data-root", default="", help="the daemon's data root, if it was set by a flag")
     parser.add_argument("--json", action="store_true", help="print JSON")
-    given = parser.parse_args(list(words))
+    given = parser.parse(words)
     if os.geteuid():
         raise InvalidArgument("must be run as root, to check ports, firewalls and certificates")
     config, findings = _configured(given.config_file, given.data_root)

@@ -6,13 +6,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-import msgspec
-
-from api.client.unixhttp import UnixConnection
+from api.client.client import Client, Unreachable
+from api.client.responses import decode
+from api.client.target import Target
 from api.errors import ShoalError, Unavailable
 from api.server.routers.recovery import Losses
 from api.types.debug import NodeCheck
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class DaemonClient:
-    """A daemon by its unix socket."""
+    """Makes requests in threads, so that they wait at the same time. Every refusal is a finding, not a failure."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -45,24 +45,11 @@ class DaemonClient:
         return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
 
     def _request(self, method: str, path: str, kind: type[T], timeout_s: float) -> T:
-        with closing(UnixConnection(self._path, timeout_s)) as connection:
+        with Client(Target(f"unix://{self._path}"), version="", timeout_s=timeout_s) as client:
             try:
-                connection.request(method, path)
-                response = connection.getresponse()
-                body = response.read()
-            except TimeoutError:
-                raise Unavailable(f"no response within {timeout_s:.0f} s") from None
-            except OSError as error:
-                raise Unavailable(error.strerror or str(error)) from None
-        if response.status != 200:
-            raise Unavailable(_message(body))
-        return msgspec.json.decode(body, type=kind)
-
-
-def _message(body: bytes) -> str:
-    with suppress(msgspec.DecodeError, AttributeError):
-        return str(msgspec.json.decode(body).get("message", ""))
-    return body.decode(errors="replace")
+                return decode(client.request(method, path), kind)
+            except ShoalError as error:
+                raise Unavailable(error.reason if isinstance(error, Unreachable) else error.message) from None
 
 
 async def info(client: DaemonClient) -> SystemInfo:

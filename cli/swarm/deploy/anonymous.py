@@ -10,27 +10,29 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.client.remote import Remote
+from api.client.client import Client
 from api.errors import NotFound, ShoalError
+from api.types.container import ContainerBrief
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from cli.swarm.deploy import images
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data
 from cli.swarm.deploy.service import with_data
-from cli.swarm.deploy.swarm import Deployed, replicas_of, tasks_of
+from cli.swarm.deploy.swarm import Deployed, replicas_of
+from cli.swarm.services import tasks_of
 
 
-def keep(remote: Remote, service: StackService, current: Deployed | None) -> Iterator[str]:
+def keep(client: Client, service: StackService, current: Deployed | None) -> Iterator[str]:
     """Changes the service's spec, whose image must be pinned. Yields notes for the user."""
     spec = service.spec
     if spec.mode.is_job:
         return
     declared = {_path(each.target): each for each in _mounts(spec)}
     named = {_path(each.target): each.source for each in _mounts(current.spec) if _is_kept(each)} if current else {}
-    in_use = _in_use(remote, current) if current is not None else {}
+    in_use = _in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     if current is None or _may_differ(current.spec, spec):
         try:
-            paths = set(map(_path, images.volumes_of(remote, spec)))
+            paths = set(map(_path, images.volumes_of(client, spec)))
         except ShoalError as error:
             yield f"{spec.name}: cannot read the VOLUME paths of its image, so updates may empty them: {error.message}"
     anonymous = {path for path, each in declared.items() if each.type == "volume" and not each.source}
@@ -56,24 +58,24 @@ def keep(remote: Remote, service: StackService, current: Deployed | None) -> Ite
         service.spec = with_data(service)
 
 
-def _in_use(remote: Remote, current: Deployed) -> dict[str, str] | None:
+def _in_use(client: Client, current: Deployed) -> dict[str, str] | None:
     """The anonymous volumes of the newest task that has run, by path. None if its node does not respond."""
     tasks = [
-        task for task in tasks_of(remote, current.id) if task["Status"].get("ContainerStatus", {}).get("ContainerID")
+        task
+        for task in tasks_of(client, current.id)
+        if task.status.container_status and task.status.container_status.container_id
     ]
-    running = [task for task in tasks if task["Status"]["State"] == "running"]
-    ended = [task for task in tasks if task["Status"]["State"] in ("shutdown", "failed", "complete")]
+    running = [task for task in tasks if task.status.state == "running"]
+    ended = [task for task in tasks if task.status.state in ("shutdown", "failed", "complete")]
     for task in (running or ended)[-1:]:
         try:
-            mounts = remote.get(f"/containers/task/{task['ID']}/json")["Mounts"]
+            mounts = client.get(f"/containers/task/{task.id}/json", ContainerBrief).mounts
         except NotFound:
             return {}
         except ShoalError:
             return None
-        named = {
-            _path(each["Target"]) for each in task["Spec"]["ContainerSpec"].get("Mounts", ()) if each.get("Source")
-        }
-        found = {_path(each["Destination"]): each["Name"] for each in mounts if each["Type"] == "volume"}
+        named = {_path(each["Target"]) for each in task.spec["ContainerSpec"].get("Mounts", ()) if each.get("Source")}
+        found = {_path(each.destination): each.name or "" for each in mounts if each.type == "volume"}
         return {path: name for path, name in found.items() if path not in named}
     return {}
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
-from api.client.remote import Remote
+from api.client.client import Client
 from api.errors import ShoalError
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.images import local_image
@@ -24,7 +24,7 @@ REPOSITORY: Final = "shoal-build"
 
 @contextlib.contextmanager
 def built(
-    remote: Remote, project: Project, stack: str, services: Mapping[str, Any], *, pull: bool, dry_run: bool
+    client: Client, project: Project, stack: str, services: Mapping[str, Any], *, pull: bool, dry_run: bool
 ) -> Iterator[dict[str, str]]:
     """`services`: as in the file. Yields the private name for each image's name with its tag. Raises
     InvalidArgument if a build fails."""
@@ -40,17 +40,16 @@ def built(
             changes[name] = json.dumps({"build": {"tags": [own]}})
     try:
         if changes:
-            remote.disconnect()  # a build may outlast an idle connection
             project.build(changes, pull=pull)
         yield private
     finally:
         for name in private.values():
             with contextlib.suppress(ShoalError):
-                _remove(remote, name)
+                _remove(client, name)
 
 
-def _remove(remote: Remote, name: str) -> None:
+def _remove(client: Client, name: str) -> None:
     """An image goes with its last name, so that stays while a service or its rollback needs the image."""
-    image = local_image(remote, name)
-    if image is not None and (len(image["RepoTags"]) > 1 or image["Id"].encode() not in remote.raw("GET", "/services")):
-        remote.call("DELETE", f"/images/{quote(name, safe=':')}", noprune=True)
+    image = local_image(client, name)
+    if image is not None and (len(image.repo_tags) > 1 or image.id.encode() not in client.request("GET", "/services")):
+        client.request("DELETE", f"/images/{quote(name, safe=':')}", noprune=True)

@@ -4,29 +4,26 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from api.client.remote import Remote, segment
-from api.client.stackplan import flat
+from api.client.client import Client, segment
 from api.errors import InvalidArgument, NotFound, ShoalError
-from api.types.network import NetworkCreate
+from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import IMAGE_ID, SOURCE, STACK, File, Stack
-from cli.swarm.deploy.swarm import Deployed, Json
-
-SHOWN_MAX = 100
-_DEFAULT_NAMES = "TaskTemplate.ContainerSpec."
+from api.types.swarm_views import ServiceCreated, SpecView
+from api.wire.specdiff import differences
+from cli.swarm.deploy.model import SOURCE, STACK, File, Stack
+from cli.swarm.deploy.swarm import Deployed
 
 
 class Changes:
     """The constructor only reads. Raises InvalidArgument for a missing external object."""
 
-    def __init__(self, remote: Remote, stack: Stack, current: Mapping[str, Deployed], *, prune: bool) -> None:
-        self._remote, self.stack, self.current = remote, stack, current
+    def __init__(self, client: Client, stack: Stack, current: Mapping[str, Deployed], *, prune: bool) -> None:
+        self._client, self.stack, self.current = client, stack, current
         self.notes: list[str] = []
         self.networks = self._missing_networks()
         self._ids: dict[tuple[str, str], str] = {}
@@ -38,9 +35,9 @@ class Changes:
         """After `check`: the services to create or update."""
 
     def _missing_networks(self) -> list[NetworkCreate]:
-        found = {each["Name"]: each for each in self._remote.get("/networks")}
+        found = {each.name: each for each in self._client.get("/networks", list[Network])}
         for name in [*self.stack.external_networks, *(each.name for each in self.stack.networks)]:
-            if name in found and found[name]["Scope"] != "swarm":
+            if name in found and found[name].scope != "swarm":
                 raise InvalidArgument(
                     f"cannot use the network {name}: it exists on this host only. If `docker compose up` created it, "
                     "run `docker compose down`, or choose another name for the stack"
@@ -59,8 +56,8 @@ class Changes:
         missing = []
         for file in self.stack.files:
             name = file.spec.name
-            listed = self._remote.get(f"/{file.kind}s", filters={"name": [name]})
-            known = next((each["ID"] for each in listed if each["Spec"]["Name"] == name), "")
+            listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [name]})
+            known = next((each.id for each in listed if each.spec["Name"] == name), "")
             if not known and file.external:
                 raise InvalidArgument(
                     f"the external {file.kind} {name} does not exist: create it with docker {file.kind} create"
@@ -85,24 +82,25 @@ class Changes:
         mode = current.spec.mode if scaled and current.spec.mode.replicated is not None else spec.mode
         return replace(spec, task_template=task, mode=mode)
 
-    def check(self) -> tuple[list[str], list[str]]:
+    def check(self, *, show_values: bool) -> tuple[list[str], list[str]]:
         """The plan's lines, and what the manager would refuse."""
         planned = list(self._planned())
-        content = self._remote.raw("POST", "/swarm/plan", PlanRequest(changes=planned))
+        results = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
         lines, refusals = [], []
-        for change, result in zip(planned, msgspec.json.decode(content, type=list[PlannedResult]), strict=True):
+        for change, result in zip(planned, results, strict=True):
             what = f"{change.kind.removesuffix('s')} {result.name}"
             self.notes += [f"{result.name}: {warning}" for warning in result.warnings]
             if result.error:
                 refusals.append(f"cannot {change.verb} {what}: {result.error}")
                 continue
-            differences = list(_differences(result))
-            if change.verb == "update" and not differences:
+            before, after = result.before, result.after
+            changed = list(differences(before, after, show_values=show_values)) if before and after else []
+            if change.verb == "update" and not changed:
                 continue
             if change.kind == "services" and change.verb != "remove":
                 self.changed.add(result.name)
             lines.append(f"{change.verb} {what}" + (f": {_effect(result.effect)}" if change.verb == "update" else ""))
-            lines += differences
+            lines += changed
         return lines, refusals
 
     def _planned(self) -> Iterator[PlannedChange]:
@@ -122,76 +120,40 @@ class Changes:
         """Everything but the creation and update of services. Removed services free their ports first."""
         for removed in self.removed:
             with contextlib.suppress(NotFound):
-                self._remote.call("DELETE", f"/services/{removed.id}")
+                self._client.request("DELETE", f"/services/{removed.id}")
         for network in self.networks:
-            self._remote.call("POST", "/networks/create", network)
+            self._client.request("POST", "/networks/create", network)
         for file in self.files:
-            self._ids[file.kind, file.spec.name] = self._remote.call("POST", f"/{file.kind}s/create", file.spec)["ID"]
+            self._ids[file.kind, file.spec.name] = self._client.post(
+                f"/{file.kind}s/create", ServiceCreated, file.spec
+            ).id
 
     def remove_old_versions(self) -> None:
         """Of secrets and configs. A version stays while a service or its rollback needs it."""
         filters = {"label": [f"{STACK}={self.stack.name}", SOURCE]}
         listed = [
-            (kind, each) for kind in ("secret", "config") for each in self._remote.get(f"/{kind}s", filters=filters)
+            (kind, each)
+            for kind in ("secret", "config")
+            for each in self._client.get(f"/{kind}s", list[SpecView], filters=filters)
         ]
-        old = [(kind, each["ID"]) for kind, each in listed if (kind, each["Spec"]["Name"]) not in self._ids]
-        services = self._remote.raw("GET", "/services") if old else b""
+        old = [(kind, each.id) for kind, each in listed if (kind, each.spec["Name"]) not in self._ids]
+        services = self._client.request("GET", "/services") if old else b""
         for kind, identifier in old:
             if identifier.encode() not in services:
                 with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it
-                    self._remote.call("DELETE", f"/{kind}s/{segment(identifier)}")
+                    self._client.request("DELETE", f"/{kind}s/{segment(identifier)}")
 
 
-def _differs(wanted: NetworkCreate, found: Json) -> bool:
+def _differs(wanted: NetworkCreate, found: Network) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
-    subnets = {each for each in subnets if found["EnableIPv6"] or ":" not in each}  # the daemon leaves these out
+    subnets = {each for each in subnets if found.enable_ipv6 or ":" not in each}  # the daemon leaves these out
     return (
-        (wanted.driver, wanted.internal, wanted.attachable) != (found["Driver"], found["Internal"], found["Attachable"])
-        or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != found["EnableIPv6"])
-        or not subnets <= {pool.get("Subnet") for pool in found["IPAM"]["Config"] or []}
-        or not (wanted.options or {}).items() <= (found["Options"] or {}).items()
+        (wanted.driver, wanted.internal, wanted.attachable) != (found.driver, found.internal, found.attachable)
+        or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != found.enable_ipv6)
+        or not subnets <= {pool.subnet for pool in found.ipam.config or []}
+        or not (wanted.options or {}).items() <= found.options.items()
     )
 
 
 def _effect(effect: str) -> str:
     return effect.replace("would", "will") or "its tasks stay"
-
-
-def _differences(result: PlannedResult) -> Iterator[str]:
-    if result.before is None or result.after is None:
-        return
-    old, new = _entries(result.before), _entries(result.after)
-    for name in sorted(old.keys() | new.keys()):
-        if old.get(name) == new.get(name):
-            continue
-        if name.startswith("Env."):  # values are often passwords, and the output often a CI log
-            yield f"    {name}: {'added' if name not in old else 'changed' if name in new else 'removed'}"
-        else:
-            yield f"    {name}: {_shown(old.get(name))} -> {_shown(new.get(name))}"
-
-
-def _entries(spec: ServiceSpec) -> dict[str, Any]:
-    """As `flat`, with an entry for each label, variable, secret and config."""
-    found: dict[str, Any] = {}
-    for path, value in flat(spec).items():
-        name = path.removeprefix(_DEFAULT_NAMES).removeprefix("TaskTemplate.")
-        name = "ContainerLabels" if path == f"{_DEFAULT_NAMES}Labels" else name
-        if name == "ContainerLabels" and (pin := spec.task_template.pinned_image) is not None:
-            value = {key: each for key, each in value.items() if (key, each) != (IMAGE_ID, pin.id)}  # as PinnedImage
-        elif name == "Env":
-            value = dict(each.partition("=")[::2] for each in value)
-        elif name in ("Secrets", "Configs"):
-            value = {each["File"]["Name"]: _reference(each, name) for each in value if each.get("File")}
-        found |= {f"{name}.{key}": each for key, each in value.items()} if isinstance(value, dict) else {name: value}
-    return found
-
-
-def _reference(reference: Json, kind: str) -> str:
-    file = reference["File"]
-    name = reference.get(f"{kind.removesuffix('s')}Name")
-    return f"{name} ({file.get('UID')}:{file.get('GID')} {file.get('Mode', 0):04o})"
-
-
-def _shown(value: Any) -> str:
-    text = "none" if value is None else value if isinstance(value, str) else msgspec.json.encode(value).decode()
-    return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."

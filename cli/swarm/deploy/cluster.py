@@ -4,56 +4,55 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import msgspec
-
-from api.client.remote import Remote
+from api.client.client import Client
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NodeSpec
+from api.types.swarm_views import NodeView
 from api.types.volumeviews import SwarmVolumes
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.placement import Cluster, volume_names
-from cli.swarm.deploy.swarm import Deployed, Json, tasks_of
+from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.services import tasks_of
 
 
-def survey(remote: Remote, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
+def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
     volumes = SwarmVolumes(volumes=[])
     if any(volume_names(each.spec, 1) for each in stack.services):
-        volumes = msgspec.json.decode(remote.raw("GET", "/swarm/volumes"), type=SwarmVolumes)
+        volumes = client.get("/swarm/volumes", SwarmVolumes)
     return Cluster(
         this_node=this_node,
-        nodes={view["ID"]: _node(view) for view in remote.get("/nodes")},
+        nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},
         volumes=volumes.volumes,
         unanswered=volumes.warnings,
         homes={
-            name: _homes(remote, each)
+            name: _homes(client, each)
             for name, each in current.items()
             if each.spec.task_template.container_spec.mounts
         },
     )
 
 
-def _homes(remote: Remote, service: Deployed) -> set[str]:
+def _homes(client: Client, service: Deployed) -> set[str]:
     """A service that has only bind mounts may have no recorded home nodes yet."""
-    (report,) = msgspec.json.decode(remote.raw("GET", "/swarm/status", service=service.id), type=list[ServiceReport])
+    (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
     homes = {home.node_id for home in report.volumes.homes if home.node_state != "removed"} if report.volumes else set()
-    running = (task for task in tasks_of(remote, service.id) if task["Status"]["State"] == "running")
-    return homes or {task["NodeID"] for task in running}
+    running = (task for task in tasks_of(client, service.id) if task.status.state == "running")
+    return homes or {task.node_id for task in running if task.node_id}
 
 
-def _node(view: Json) -> Node:
+def _node(view: NodeView) -> Node:
     """With the fields that constraints refer to."""
-    spec, description = view["Spec"], view.get("Description", {})
-    platform = description.get("Platform", {})
+    spec, description = view.spec, view.description
     return Node(
-        id=view["ID"],
+        id=view.id,
         role=spec["Role"],
         spec=NodeSpec(labels=spec.get("Labels") or {}, availability=spec["Availability"]),
-        status=NodeStatus(addr=view["Status"].get("Addr", "")),
+        status=NodeStatus(addr=view.status.addr or ""),
         description=NodeDescription(
-            hostname=description.get("Hostname", ""),
-            os=platform.get("OS", ""),
-            architecture=platform.get("Architecture", ""),
-            engine=EngineDescription(labels=description.get("Engine", {}).get("Labels") or {}),
+            hostname=description.hostname,
+            os=description.platform.os,
+            architecture=description.platform.architecture,
+            engine=EngineDescription(labels=description.engine.labels),
         ),
     )

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
-from api.client.remote import docker_program
+from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")

@@ -16,14 +16,14 @@ from api.types.swarm import (
 )
 from api.wire import runoptions
 from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.model import Client
+from cli.swarm.deploy.model import Workstation
 
 _NOT_A_PLACEHOLDER: Final = re.compile(r"\{\{(?![^{}]*\.(?:Service|Node|Task)\.)")
 
 
-def container_spec(service: Section, client: Client) -> tuple[ContainerSpec, dict[str, str]]:
+def container_spec(service: Section, workstation: Workstation) -> tuple[ContainerSpec, dict[str, str]]:
     """Without image, labels, mounts, secrets and configs. Also returns labels for the service."""
-    privileges, security = _security(service, client)
+    privileges, security = _security(service, workstation)
     dns = DNSConfig(
         nameservers=service.texts("dns"), search=service.texts("dns_search"), options=service.texts("dns_opt")
     )
@@ -91,7 +91,7 @@ def _ulimit(name: str, value: int | dict[str, int]) -> Ulimit:
     return Ulimit(name=name, soft=value, hard=value)
 
 
-def _security(service: Section, client: Client) -> tuple[Privileges, list[str]]:
+def _security(service: Section, workstation: Workstation) -> tuple[Privileges, list[str]]:
     """Also returns the options that a spec has no field for."""
     no_new_privileges, seccomp, app_armor, others = False, None, None, []
     for option in service.texts("security_opt"):
@@ -101,7 +101,7 @@ def _security(service: Section, client: Client) -> tuple[Privileges, list[str]]:
         elif (name, value) == ("seccomp", "unconfined"):
             seccomp = SeccompOptions(mode="unconfined")
         elif name == "seccomp":
-            seccomp = SeccompOptions(mode="custom", profile=client.read(value))
+            seccomp = SeccompOptions(mode="custom", profile=workstation.read(value))
         elif (name, value) == ("apparmor", "unconfined"):
             app_armor = AppArmorOptions(mode="disabled")
         else:

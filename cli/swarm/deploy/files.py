@@ -9,7 +9,7 @@ from typing import Final
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.model import SOURCE, STACK, Client, File
+from cli.swarm.deploy.model import SOURCE, STACK, File, Workstation
 
 VERSION_DIGITS: Final = 12
 NAME_MAX: Final = 64
@@ -18,8 +18,8 @@ NAME_MAX: Final = 64
 class Files:
     """Those of one stack. Only what a service uses is read."""
 
-    def __init__(self, stack: str, document: Section, client: Client) -> None:
-        self._stack, self._client = stack, client
+    def __init__(self, stack: str, document: Section, workstation: Workstation) -> None:
+        self._stack, self._workstation = stack, workstation
         self._declared = {"secret": document.get("secrets", {}), "config": document.get("configs", {})}
         self._document = document
         self.used: dict[tuple[Kind, str], File] = {}
@@ -39,7 +39,7 @@ class Files:
         """The name of a secret or config with the content of a project's file."""
         if (kind, path) not in self.used:
             name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
-            self.used[kind, path] = self._versioned(kind, name, self._client.read(path), {}, "")
+            self.used[kind, path] = self._versioned(kind, name, self._workstation.read(path), {}, "")
         return self.used[kind, path].spec.name
 
     def _name(self, kind: Kind, reference: Section) -> str:
@@ -55,9 +55,13 @@ class Files:
         if declared.get("external"):
             return File(kind, DependencySpec(name=name), external=True)
         content, variable = declared.get("content"), declared.text("environment")
-        if content is None and variable and (content := self._client.variable(variable)) is None:
+        if content is None and variable and (content := self._workstation.variable(variable)) is None:
             raise declared.invalid("environment", f"the variable {variable} is not set: export it")
-        data = self._client.read(declared.text("file")) if content is None else content.encode(errors="surrogateescape")
+        data = (
+            self._workstation.read(declared.text("file"))
+            if content is None
+            else content.encode(errors="surrogateescape")
+        )
         if not data:
             raise declared.invalid("", f"it is empty, and a swarm stores no empty {kind}")
         return self._versioned(kind, name, data, declared.pairs("labels"), declared.text("template_driver"))
@@ -65,7 +69,7 @@ class Files:
     def _versioned(self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str) -> File:
         digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + data).digest()
         if kind == "secret":  # names appear in logs and events: a fast hash would let readers guess a password
-            digest = hashlib.scrypt(digest, salt=self._client.salt, n=1 << 14, r=8, p=1)
+            digest = hashlib.scrypt(digest, salt=self._workstation.salt, n=1 << 14, r=8, p=1)
         spec = DependencySpec(
             name=f"{name[: NAME_MAX - VERSION_DIGITS - 1]}-{digest.hex()[:VERSION_DIGITS]}",
             labels=labels | {STACK: self._stack, SOURCE: name},

@@ -7,16 +7,18 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from api.client.remote import Remote
+from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError
+from api.types.distribution import Distribution, ImageVolumes
+from api.types.image import ImageBrief
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
-from cli.swarm.deploy.swarm import Deployed, Json
+from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.logins import auth_header
 
 
 def pin(
-    remote: Remote, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
+    client: Client, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
 ) -> str:
     """Change the service's spec. Returns a warning, or "". `builds`: from `builds.built`.
 
@@ -26,14 +28,14 @@ def pin(
     name = service.spec.labels[IMAGE]
     if "@" in name:
         return ""
-    local = local_image(remote, builds.get(tagged(name), name))
+    local = local_image(client, builds.get(tagged(name), name))
     if service.build and local is None:
         raise InvalidArgument(
             f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
         )
     digest = _digest_of(local, name) if local is not None else ""
     if local is not None and (service.build or not digest):
-        _set(service, name, {IMAGE_ID: local["Id"]})
+        _set(service, name, {IMAGE_ID: local.id})
         return ""
     pull = pull or service.pull
     known = _pinned(current.spec, name) if current is not None else ""
@@ -42,36 +44,36 @@ def pin(
         _set(service, known)
         return ""
     try:
-        found = remote.call("GET", f"/distribution/{quote(name, safe='/:')}/json", headers=auth_header(name))
+        found = client.get(f"/distribution/{quote(name, safe='/:')}/json", Distribution, auth_header(name))
     except ShoalError as error:
         if pull:
             raise InvalidArgument(f"cannot look up {name} for {service.spec.name}: {error.message}") from None
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
-    _set(service, f"{name}@{found['Descriptor']['digest']}")
+    _set(service, f"{name}@{found.descriptor.digest}")
     return ""
 
 
-def volumes_of(remote: Remote, spec: ServiceSpec) -> list[str]:
+def volumes_of(client: Client, spec: ServiceSpec) -> list[str]:
     """The paths of the pinned image's `VOLUME` instructions. Raises ShoalError."""
     container = spec.task_template.container_spec
-    if (local := local_image(remote, container.labels.get(IMAGE_ID, container.image))) is not None:
-        return list(local["Config"].get("Volumes") or ())
+    if (local := local_image(client, container.labels.get(IMAGE_ID, container.image))) is not None:
+        return list(local.config.get("Volumes") or ())
     path = f"/distribution/{quote(container.image, safe='/:@')}/volumes"
-    return list(remote.call("GET", path, headers=auth_header(spec.labels[IMAGE]))["Volumes"])
+    return client.get(path, ImageVolumes, auth_header(spec.labels[IMAGE])).volumes
 
 
-def local_image(remote: Remote, name: str) -> Json | None:
+def local_image(client: Client, name: str) -> ImageBrief | None:
     try:
-        return dict(remote.get(f"/images/{quote(name, safe='/:')}/json"))
+        return client.get(f"/images/{quote(name, safe='/:')}/json", ImageBrief)
     except NotFound:
         return None
 
 
-def _digest_of(image: Json, name: str) -> str:
+def _digest_of(image: ImageBrief, name: str) -> str:
     """The digest by which the image was pulled from, or pushed to, the repository of `name`."""
     repository = name.rpartition(":")[0] if ":" in name.rpartition("/")[2] else name
     repository = repository.removeprefix("docker.io/").removeprefix("library/")
-    pairs = (each.partition("@") for each in image.get("RepoDigests") or [])
+    pairs = (each.partition("@") for each in image.repo_digests)
     return next((digest for found, _, digest in pairs if found == repository), "")
 
 

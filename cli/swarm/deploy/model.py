@@ -27,7 +27,7 @@ ONE_OFF: Final = "com.docker.compose.oneoff"
 _WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
 
 
-class Client(msgspec.Struct, frozen=True, kw_only=True):
+class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """What the translation needs from the machine that has the Compose file."""
 
     read: Callable[[str], bytes]

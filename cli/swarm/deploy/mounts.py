@@ -15,14 +15,14 @@ from api.types.swarm import (
 from base.text import size
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import STACK, Client, holds_data
+from cli.swarm.deploy.model import STACK, Workstation, holds_data
 
 
 class Mounts:
     """Those of one service."""
 
-    def __init__(self, stack: str, document: Section, service: Section, files: Files, client: Client) -> None:
-        self._stack, self._document, self._files, self._client = stack, document, files, client
+    def __init__(self, stack: str, document: Section, service: Section, files: Files, workstation: Workstation) -> None:
+        self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
@@ -75,8 +75,8 @@ class Mounts:
             read_only_non_recursive=recursive == "writable",
             read_only_force_recursive=recursive == "readonly",
         )
-        copied = mount.read_only and self._client.is_project_path(mount.source)
-        if copied and (mode := self._client.file_mode(mount.source)) is not None:
+        copied = mount.read_only and self._workstation.is_project_path(mount.source)
+        if copied and (mode := self._workstation.file_mode(mount.source)) is not None:
             self._copy(mount, mode)
             return
         if not self._use_path(entry, mount.source, mount):
@@ -89,9 +89,9 @@ class Mounts:
 
     def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
         """Records what a path of a host means for the placement. Returns False if it is refused."""
-        if not self._client.is_project_path(path):
+        if not self._workstation.is_project_path(path):
             self.directories += [path] if holds_data(path) and not mount.read_only else []
-        elif self._client.is_manager:
+        elif self._workstation.is_manager:
             self.needs_project = True
         else:
             entry.refuse(

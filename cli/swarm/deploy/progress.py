@@ -10,6 +10,9 @@ from typing import Any, Final
 import msgspec
 
 from api.types.servicestatus import ServiceReport
+from api.types.swarm_views import TaskView
+from api.wire.taskerrors import NO_SUITABLE_NODE
+from cli import output
 
 Json = dict[str, Any]
 FAILURES_MAX: Final = 3
@@ -31,14 +34,14 @@ class Phase(Enum):
 class Progress(msgspec.Struct, frozen=True):
     phase: Phase
     text: str
-    task: Json | None = None
+    task: TaskView | None = None
     """The task that explains a failure or a wait."""
     fresh: frozenset[str] = frozenset()
     """The running tasks that this deployment has started."""
 
 
 def judge(
-    report: ServiceReport, tasks: Sequence[Json], template: Json, old: Collection[str], *, sent: bool
+    report: ServiceReport, tasks: Sequence[TaskView], template: Json, old: Collection[str], *, sent: bool
 ) -> Progress:
     """
     Args:
@@ -49,14 +52,14 @@ def judge(
     """
     if report.schedule is not None:
         return Progress(Phase.DONE, f"scheduled, next run at {report.schedule.next_run or 'no time'}")
-    current = [task for task in tasks if _same(task["Spec"], template)]
-    slots = {task.get("Slot") or task.get("NodeID"): task for task in current if task["DesiredState"] != "remove"}
-    running = [task for task in current if _state(task) == "running" and task["DesiredState"] == "running"]
+    current = [task for task in tasks if _same(task.spec, template)]
+    slots = {task.slot or task.node_id: task for task in current if task.desired_state != "remove"}
+    running = [task for task in current if _state(task) == "running" and task.desired_state == "running"]
     restarts = template.get("RestartPolicy", {}).get("Condition", "any")
     is_job = report.mode.endswith("job")
     ends = is_job or restarts != "any"
     completed = [task for task in slots.values() if ends and _state(task) == "complete"]
-    failures = [task for task in current if task["ID"] not in old and _state(task) in _ENDED]
+    failures = [task for task in current if task.id not in old and _state(task) in _ENDED]
     failures = [task for task in failures if not (ends and _state(task) == "complete")]
     state = report.rollout.state if report.rollout is not None else ""
     last = failures[-1] if failures else None
@@ -65,20 +68,20 @@ def judge(
     if sent and state.startswith("rollback"):
         outcome = "rolled back" if state == "rollback_completed" else "its rollback failed too"
         return Progress(Phase.FAILED, f"failed, {outcome}", last)
-    up = {task.get("Slot") or task.get("NodeID") for task in (completed if is_job else [*running, *completed])}
+    up = {task.slot or task.node_id for task in (completed if is_job else [*running, *completed])}
     wanted = report.desired_tasks
     if report.mode == "global-job":  # the count leaves out what has completed, or was given up
         wanted = max(len(slots), 1)
     elif report.mode == "global":
-        wanted = max(wanted, len(up), len({task.get("NodeID") for task in failures}))
+        wanted = max(wanted, len(up), len({task.node_id for task in failures}))
     if report.canary is not None and report.canary.waiting:
         wanted = min(wanted, report.canary.count)
     if sent and state == "paused" and (last is not None or len(up) < wanted):
         return Progress(Phase.FAILED, "failed, update paused", last)
     if len(up) >= wanted and not (is_job and report.running_tasks):
         return _ready(report, wanted, running, old, completed=bool(completed) and not running)
-    counts = Counter(task.get("Slot") or task.get("NodeID") for task in failures)
-    given_up = [each for each in report.waiting if any(each.task_id == task["ID"] for task in failures)]
+    counts = Counter(task.slot or task.node_id for task in failures)
+    given_up = [each for each in report.waiting if any(each.task_id == task.id for task in failures)]
     if last is not None and (restarts == "none" or given_up or max(counts.values()) >= FAILURES_MAX):
         return Progress(Phase.FAILED, "failed", last)
     if last is not None and _state(last) == "rejected" and state != "updating":
@@ -87,17 +90,19 @@ def judge(
     waiting = next((task for task in slots.values() if _state(task) not in ("running", *_ENDED)), None)
     if waiting is None:
         return Progress(Phase.WORKING, text, last)
-    error = waiting["Status"].get("Err", "")
-    phase = Phase.UNSCHEDULABLE if error.startswith("no suitable node") else Phase.WORKING
+    error = waiting.status.err or ""
+    phase = Phase.UNSCHEDULABLE if error.startswith(NO_SUITABLE_NODE) else Phase.WORKING
     return Progress(phase, f"{text}, {error or ('restarting' if last else _word(waiting))}", last or waiting)
 
 
 def _ready(
-    report: ServiceReport, wanted: int, running: Sequence[Json], old: Collection[str], *, completed: bool
+    report: ServiceReport, wanted: int, running: Sequence[TaskView], old: Collection[str], *, completed: bool
 ) -> Progress:
-    fresh = frozenset(task["ID"] for task in running if task["ID"] not in old)
+    fresh = frozenset(task.id for task in running if task.id not in old)
     if report.canary is not None and report.canary.waiting:
-        return Progress(Phase.DONE, f"canary running; shoald promote {report.name} updates the rest", fresh=fresh)
+        return Progress(
+            Phase.DONE, f"canary running; {output.program} promote {report.name} updates the rest", fresh=fresh
+        )
     text = f"{wanted}/{wanted} {'completed' if completed else 'running'}"
     under_way = report.rollout is not None and report.rollout.state in ("updating", "rollback_started")
     return Progress(Phase.READY if under_way else Phase.DONE, text, fresh=fresh)
@@ -107,18 +112,18 @@ def _same(spec: Json, template: Json) -> bool:
     return {**spec, "Runtime": "", "Placement": ""} == {**template, "Runtime": "", "Placement": ""}
 
 
-def _state(task: Json) -> str:
-    return str(task["Status"]["State"])
+def _state(task: TaskView) -> str:
+    return task.status.state
 
 
-def _word(task: Json) -> str:
+def _word(task: TaskView) -> str:
     if _state(task) == "starting":
         return "starting"
-    return "stopping the old task" if _state(task) == "ready" == task["DesiredState"] else "preparing"
+    return "stopping the old task" if _state(task) == "ready" == task.desired_state else "preparing"
 
 
-def reason(task: Json) -> str:
+def reason(task: TaskView) -> str:
     """Why a task ended or waits, with the manager's hint."""
     if _state(task) == "complete":
         return 'it exited with 0. If the service should run only once, set restart: "no"'
-    return ". ".join(filter(None, (task["Status"].get("Err") or f"it is {_state(task)}", task.get("Cure"))))
+    return ". ".join(filter(None, (task.status.err or f"it is {_state(task)}", task.hint or "")))

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from api.client.remote import Remote
-from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.client.client import Client
+from api.errors import Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
+from api.types.container import ContainerBrief
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
+from api.types.swarm_views import Iteration, NodeView, ServiceCreated, ServiceView, TaskView
 from api.wire.stdcopy import Deframer
 from base.clock import NS
+from cli.output import printable
+from cli.progress import Progress as Display
 from cli.swarm.deploy.changes import Changes
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason
-from cli.swarm.deploy.swarm import Json, deployed, tasks_of
+from cli.swarm.deploy.swarm import Json, deployed
 from cli.swarm.logins import auth_header
+from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0
@@ -36,7 +41,7 @@ class _Watch(msgspec.Struct):
 
     id: str
     template: Json
-    iteration: Json | None
+    iteration: Iteration | None
     old: frozenset[str]
     sent: bool
     monitor_s: float
@@ -47,8 +52,8 @@ class _Watch(msgspec.Struct):
 
 
 class Rollout:
-    def __init__(self, remote: Remote, changes: Changes, say: Callable[[str], None], *, send_logins: bool) -> None:
-        self._remote, self._changes, self._say, self._send_logins = remote, changes, say, send_logins
+    def __init__(self, client: Client, changes: Changes, display: Display, *, send_logins: bool) -> None:
+        self._client, self._changes, self._display, self._send_logins = client, changes, display, send_logins
         self._waiting = list(changes.stack.services)
         self._watches: dict[str, _Watch] = {}
         self._width = max(len(each.spec.name) for each in self._waiting)
@@ -104,49 +109,51 @@ class Rollout:
         old: frozenset[str] = frozenset()
         sent = True
         if current is None:
-            identifier = self._remote.call("POST", "/services/create", spec, headers, localImage=service.build)["ID"]
+            identifier = self._client.post(
+                "/services/create", ServiceCreated, spec, headers, localImage=service.build
+            ).id
         else:
             identifier = current.id
-            old = frozenset(task["ID"] for task in tasks_of(self._remote, identifier))
+            old = frozenset(task.id for task in tasks_of(self._client, identifier))
             if (stuck := self._is_stuck(identifier)) and not spec.mode.is_job:
                 task = spec.task_template
                 spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
             sent = spec.name in self._changes.changed or stuck or (bool(headers) and not spec.mode.is_job)
             if sent:
                 self._update(identifier, spec, headers, built=service.build)
-        view = self._remote.get(f"/services/{identifier}")
+        view = self._client.get(f"/services/{identifier}", ServiceView)
         if service.build and sent:
             _check_build(view)
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
-        iteration = view.get("JobStatus", {}).get("JobIteration")
-        return _Watch(identifier, view["Spec"]["TaskTemplate"], iteration, old, sent, monitor / NS)
+        iteration = view.job_status.job_iteration if view.job_status else None
+        return _Watch(identifier, view.spec["TaskTemplate"], iteration, old, sent, monitor / NS)
 
     def _is_stuck(self, identifier: str) -> bool:
         """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
-        view = self._remote.get(f"/services/{identifier}")
+        view = self._client.get(f"/services/{identifier}", ServiceView)
         paused = deployed(view).update_state in ("paused", "rollback_paused")
-        iteration = view.get("JobStatus", {}).get("JobIteration")
-        watch = _Watch(identifier, view["Spec"]["TaskTemplate"], iteration, frozenset(), False, 0)
+        iteration = view.job_status.job_iteration if view.job_status else None
+        watch = _Watch(identifier, view.spec["TaskTemplate"], iteration, frozenset(), False, 0)
         phase = self._judge(watch).phase
         return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
 
     def _update(self, identifier: str, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> None:
         """The swarm's loops also write to a service, and so change its version."""
+        path = f"/services/{identifier}"
         for remaining in reversed(range(TRIES)):
-            version = self._remote.get(f"/services/{identifier}")["Version"]["Index"]
+            version = self._client.get(path, ServiceView).version.index
             try:
-                self._remote.call(
-                    "POST", f"/services/{identifier}/update", spec, headers, version=version, localImage=built
-                )
+                self._client.request("POST", f"{path}/update", spec, headers, version=version, localImage=built)
                 return
-            except InvalidArgument as error:
-                if not remaining or "out of sequence" not in error.message:
+            except (NotFound, Unavailable):
+                raise
+            except ShoalError as error:
+                if not remaining or not isinstance(error, OutOfSequence | Internal):  # 0.2.0 names no kinds
                     raise InvalidArgument(f"cannot update service {spec.name}: {error.message}") from None
 
     def _judge(self, watch: _Watch) -> Progress:
-        content = self._remote.raw("GET", "/swarm/status", service=watch.id)
-        (report,) = msgspec.json.decode(content, type=list[ServiceReport])
-        tasks = [task for task in tasks_of(self._remote, watch.id) if task.get("JobIteration") == watch.iteration]
+        (report,) = self._client.get("/swarm/status", list[ServiceReport], service=watch.id)
+        tasks = [task for task in tasks_of(self._client, watch.id) if (task.job_iteration or None) == watch.iteration]
         return judge(report, tasks, watch.template, watch.old, sent=watch.sent)
 
     def _observe(self, name: str, watch: _Watch) -> None:
@@ -159,8 +166,8 @@ class Rollout:
         watch.progress = progress
         monitored = not progress.fresh or now - watch.since >= watch.monitor_s
         watch.finished = progress.phase is Phase.FAILED or (progress.phase is Phase.DONE and monitored)
-        if progress.text != before.text:
-            self._say(f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}")
+        line = f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}"
+        self._display.show(line, name, done=watch.finished and progress.phase is Phase.DONE)
 
     def _failure(self, names: list[str], what: str) -> InvalidArgument:
         lines = [f"the deployment of {self._changes.stack.name} {what}"]
@@ -173,37 +180,33 @@ class Rollout:
             lines.append(f"not deployed: {', '.join(skipped)}")
         return InvalidArgument("\n".join(map(printable, lines)))
 
-    def _explain(self, task: Json) -> Iterator[str]:
+    def _explain(self, task: TaskView) -> Iterator[str]:
         """The task's node may be unreachable: then the reason has to do."""
         node = ""
-        with contextlib.suppress(ShoalError, KeyError):
-            node = f" on {self._remote.get('/nodes/' + task['NodeID'])['Description']['Hostname']}"
-        yield f"task {task['ID']}{node}: {reason(task)}"
-        if "ContainerStatus" not in task["Status"]:
+        if task.node_id:
+            with contextlib.suppress(ShoalError):
+                node = f" on {self._client.get(f'/nodes/{task.node_id}', NodeView).description.hostname}"
+        yield f"task {task.id}{node}: {reason(task)}"
+        if not task.status.container_status:
             return
         with contextlib.suppress(ShoalError):
-            state = self._remote.get(f"/containers/task/{task['ID']}/json")["State"]
-            if state.get("OOMKilled"):
+            state = self._client.get(f"/containers/task/{task.id}/json", ContainerBrief).state
+            if state.oom_killed:
                 yield "it exceeded its memory limit"
-            for check in ((state.get("Health") or {}).get("Log") or [])[-1:]:
-                yield f"last health check: exit {check['ExitCode']}: {check['Output'].strip()}"
+            for check in state.health.log[-1:] if state.health else ():
+                yield f"last health check: exit {check.exit_code}: {check.output.strip()}"
         with contextlib.suppress(ShoalError, ValueError):
-            data = self._remote.raw("GET", f"/tasks/{task['ID']}/logs", stdout=1, stderr=1, tail=LOG_LINES)
-            if not task["Spec"]["ContainerSpec"].get("TTY"):
+            data = self._client.request("GET", f"/tasks/{task.id}/logs", stdout=1, stderr=1, tail=LOG_LINES)
+            if not task.spec["ContainerSpec"].get("TTY"):
                 data = b"".join(piece for _, piece in Deframer().receive_data(data))
             yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
 
 
-def _check_build(view: Json) -> None:
+def _check_build(view: ServiceView) -> None:
     """A manager of release 0.2.0 pins what the name stands for when the request arrives."""
-    planned = view["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels", {}).get(IMAGE_ID)
-    if planned and (pinned := view.get("PinnedImage", {}).get("ID", planned)) != planned:
+    planned = view.spec["TaskTemplate"]["ContainerSpec"].get("Labels", {}).get(IMAGE_ID)
+    if planned and view.pinned_image and (pinned := view.pinned_image.id) != planned:
         raise InvalidArgument(
-            f"{view['Spec']['Name']} got the image {pinned} instead of {planned}, because another build has taken its "
+            f"{view.spec['Name']} got the image {pinned} instead of {planned}, because another build has taken its "
             "name. Deploy again"
         )
-
-
-def printable(text: str) -> str:
-    """Logs and error messages are users' text, and must not control the terminal."""
-    return "".join(char if char.isprintable() else " " for char in text)

@@ -35,7 +35,7 @@ from base.clock import NS
 from cli.swarm.deploy.container import container_spec
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import IMAGE, STACK, VOLUMES, Client, StackService
+from cli.swarm.deploy.model import IMAGE, STACK, VOLUMES, StackService, Workstation
 from cli.swarm.deploy.mounts import Mounts
 
 COMPLETED: Final = "service_completed_successfully"
@@ -55,13 +55,13 @@ _UNSUPPORTED: Final = {
 }
 
 
-def translate(stack: str, name: str, document: Section, files: Files, client: Client) -> StackService:
+def translate(stack: str, name: str, document: Section, files: Files, workstation: Workstation) -> StackService:
     services = document.named("services")
     service = services[name]
     deploy = service.section("deploy")
     _report(service)
-    container, run_labels = container_spec(service, client)
-    mounts = Mounts(stack, document, service, files, client)
+    container, run_labels = container_spec(service, workstation)
+    mounts = Mounts(stack, document, service, files, workstation)
     secrets, configs = files.of_service(service)
     image = service.text("image") or f"{stack}-{name}"
     own_labels = service.pairs("labels")

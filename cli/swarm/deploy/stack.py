@@ -14,18 +14,18 @@ from api.types.swarm import NODE_NETWORKS
 from cli.swarm.deploy import service
 from cli.swarm.deploy.document import Findings, Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import IMAGE, STACK, Client, Stack, StackService, tagged
+from cli.swarm.deploy.model import IMAGE, STACK, Stack, StackService, Workstation, tagged
 
 
-def translate(name: str, config: Mapping[str, Any], client: Client) -> tuple[Stack, Findings]:
+def translate(name: str, config: Mapping[str, Any], workstation: Workstation) -> tuple[Stack, Findings]:
     """Raises InvalidArgument for an invalid value. What a swarm cannot do is in the findings."""
     findings = Findings()
     document = Section(config, findings)
     document.get("name")
     document.get("version")
     document.get("volumes")
-    files = Files(name, document, client)
-    services = [service.translate(name, each, document, files, client) for each in document.named("services")]
+    files = Files(name, document, workstation)
+    services = [service.translate(name, each, document, files, workstation) for each in document.named("services")]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
     _mark_shared_volumes(services)

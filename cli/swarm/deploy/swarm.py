@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 
-from api.client.remote import Remote
+from api.client.client import Client
 from api.types import lenient
 from api.types.swarm import ServiceSpec
-from base.clock import parse_time
+from api.types.swarm_views import ServiceView
 from cli.swarm.deploy.model import ONE_OFF, STACK
 
 Json = dict[str, Any]
@@ -25,21 +25,15 @@ class Deployed(msgspec.Struct, frozen=True):
     update_state: str = ""
 
 
-def deployed(view: Json) -> Deployed:
-    spec = lenient.decode(json.dumps(view["Spec"]).encode(), ServiceSpec)
-    return Deployed(view["ID"], view["Version"]["Index"], spec, view.get("UpdateStatus", {}).get("State", ""))
+def deployed(view: ServiceView) -> Deployed:
+    spec = lenient.decode(json.dumps(view.spec).encode(), ServiceSpec)
+    return Deployed(view.id, view.version.index, spec, view.update_status.state if view.update_status else "")
 
 
-def services_of(remote: Remote, stack: str) -> dict[str, Deployed]:
+def services_of(client: Client, stack: str) -> dict[str, Deployed]:
     """By name, without the one-off tasks of `shoald run`."""
-    found = map(deployed, remote.get("/services", filters={"label": [f"{STACK}={stack}"]}))
+    found = map(deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
     return {each.spec.name: each for each in found if ONE_OFF not in each.spec.labels}
-
-
-def tasks_of(remote: Remote, service_id: str) -> list[Json]:
-    """The oldest first."""
-    tasks: list[Json] = remote.get("/tasks", filters={"service": [service_id]})
-    return sorted(tasks, key=lambda task: parse_time(task["CreatedAt"]))
 
 
 def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:

@@ -7,21 +7,26 @@ import contextlib
 import os
 import secrets
 import signal
-import sys
 import time
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
-from api.client.remote import Remote, add_host_argument, segment
+from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from api.types.servicestatus import ServiceReport
+from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskView
+from api.wire.taskerrors import non_zero_exit
+from cli import output
+from cli.parser import SERVICE, Parser
+from cli.swarm.connection import connect, service_path
 from cli.swarm.deploy.images import local_image
 from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.progress import reason
-from cli.swarm.deploy.rollout import printable
-from cli.swarm.deploy.swarm import Deployed, Json, deployed, tasks_of
+from cli.swarm.deploy.swarm import Deployed, deployed
 from cli.swarm.logins import auth_header
 from cli.swarm.oneoff import terminal
 from cli.swarm.oneoff.spec import Overrides, one_off
+from cli.swarm.services import tasks_of
 
 FAILED: Final = 125
 """The exit status if the command could not be run, as for `docker run`."""
@@ -32,13 +37,14 @@ STATUS_S: Final = 15.0
 _ENDED: Final = ("complete", "failed", "rejected", "shutdown", "orphaned", "remove")
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="shoald run",
+def _parser() -> Parser:
+    parser = Parser(
+        "run",
+        examples=["shop_web -- ./manage.py migrate", "-u root shop_web -- sh"],
         description="Run a command once with a service's image, environment, secrets, volumes and networks.",
     )
     add = parser.add_argument
-    add("service", help="name or ID, such as shop_web")
+    add("service", metavar=SERVICE, help="name or ID, such as shop_web")
     add("command", nargs="*", help="after --; it replaces the service's command, and follows its entrypoint")
     add("-e", "--env", action="append", default=[], help="NAME=VALUE, or NAME to pass on your own value; repeatable")
     add("-u", "--user", help="instead of the service's user")
@@ -46,38 +52,36 @@ def _parser() -> argparse.ArgumentParser:
     add("--entrypoint", help="instead of the service's entrypoint")
     add("-T", "--no-tty", action="store_true", help="allocate no terminal, even if input and output are one")
     add("--with-registry-auth", action="store_true", help="send your registry login, for a node that has to pull")
-    add_host_argument(parser)
+    parser.add_target()
     return parser
 
 
 def main(words: Sequence[str]) -> NoReturn:
     """Exits with the command's status."""
     at = words.index("--") if "--" in words else len(words)
-    given = _parser().parse_args(list(words[:at]))
+    given = _parser().parse(words[:at])
     given.command += words[at + 1 :]
     try:
-        with terminal.exiting_on_signals(), Remote(given.host) as remote:
-            status = _run(remote, given)
+        with terminal.exiting_on_signals(), connect(given, changes=True) as client:
+            status = _run(client, given)
     except ShoalError as error:
-        sys.stderr.write(f"shoald: {printable(error.message)}\n")
+        output.error(error.message)
         status = FAILED
     except BrokenPipeError:
         status = 128 + signal.SIGPIPE
     raise SystemExit(status)
 
 
-def _run(remote: Remote, given: argparse.Namespace) -> int:
-    if not given.service:
-        raise InvalidArgument("the service's name is empty: docker service ls lists the names")
+def _run(client: Client, given: argparse.Namespace) -> int:
     if given.entrypoint == "" and not given.command:
         raise InvalidArgument("an empty --entrypoint needs a command")
-    view = remote.get(f"/services/{segment(given.service)}")
+    view = client.get(service_path(given.service), ServiceView)
     service = deployed(view)
     container = service.spec.task_template.container_spec
-    build = view.get("PinnedImage", {}).get("ID") or container.labels.get(IMAGE_ID, "")
-    named = local_image(remote, container.image) if build else None
+    build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
+    named = local_image(client, container.image) if build else None
     overrides = Overrides(
-        image="" if named is not None and named["Id"] == build else build,  # the name may mean a newer build by now
+        image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,
         env=[_variable(each) for each in given.env],
@@ -85,15 +89,15 @@ def _run(remote: Remote, given: argparse.Namespace) -> int:
         workdir=given.workdir,
         tty=terminal.has_terminal() and not given.no_tty,
     )
-    spec = one_off(service.spec, overrides, secrets.token_hex(3), _node_of(remote, service))
+    spec = one_off(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
     headers = auth_header(container.image) if given.with_registry_auth else {}
     try:
-        identifier = remote.call("POST", "/services/create", spec, headers, localImage=bool(build))["ID"]
-        task = _prepared(remote, identifier)
-        _attach(remote, task["ID"], tty=overrides.tty)
-        return _status(remote, task["ID"])
+        identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id
+        task = _prepared(client, identifier)
+        _attach(client, task.id, tty=overrides.tty)
+        return _status(client, task.id)
     finally:
-        _remove(remote, spec.name)
+        _remove(client, spec.name)
 
 
 def _variable(text: str) -> str:
@@ -102,67 +106,65 @@ def _variable(text: str) -> str:
     return text if "=" in text else f"{text}={os.environ[text]}"
 
 
-def _node_of(remote: Remote, service: Deployed) -> str:
+def _node_of(client: Client, service: Deployed) -> str:
     """The node with the service's volumes; else one that runs it, and so has its image; else empty."""
-    (report,) = remote.get("/swarm/status", service=service.id)
-    volumes = report.get("Volumes") or {}
-    homes = [home for home in volumes.get("Homes", []) if home["NodeState"] != "removed" and not home["ScaledAway"]]
-    if homes := homes or (volumes.get("Homes", []) if volumes.get("Policy") else []):
-        return str(next((home for home in homes if home["NodeState"] == "ready"), homes[0])["NodeID"])
-    active = {node["ID"] for node in remote.get("/nodes") if node["Spec"]["Availability"] == "active"}
-    running = [task for task in tasks_of(remote, service.id) if task["DesiredState"] == task["Status"]["State"]]
-    running = [task for task in running if task["DesiredState"] == "running" and task["NodeID"] in active]
-    return str(running[-1]["NodeID"]) if running else ""
+    (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
+    if (volumes := report.volumes) is not None:
+        homes = [home for home in volumes.homes if home.node_state != "removed" and not home.scaled_away]
+        if homes := homes or (volumes.homes if volumes.policy else []):
+            return next((home for home in homes if home.node_state == "ready"), homes[0]).node_id
+    active = {node.id for node in client.get("/nodes", list[NodeView]) if node.spec["Availability"] == "active"}
+    running = [task for task in tasks_of(client, service.id) if task.desired_state == task.status.state == "running"]
+    return next((task.node_id for task in reversed(running) if task.node_id and task.node_id in active), "")
 
 
-def _prepared(remote: Remote, service_id: str) -> Json:
+def _prepared(client: Client, service_id: str) -> TaskView:
     """The task, once it has a container. That waits for our connection."""
     began = time.monotonic()
     while True:
-        for task in tasks_of(remote, service_id):
-            status = task["Status"]
-            stuck = status["State"] == "pending" and status.get("Err") and time.monotonic() - began > UNSCHEDULABLE_S
-            if stuck or status["State"] in _ENDED:
+        for task in tasks_of(client, service_id):
+            status = task.status
+            stuck = status.state == "pending" and status.err and time.monotonic() - began > UNSCHEDULABLE_S
+            if stuck or status.state in _ENDED:
                 raise InvalidArgument(f"cannot start the task: {reason(task)}")
-            if "ContainerStatus" in status:
+            if status.container_status:
                 return task
         time.sleep(min(POLL_S + (time.monotonic() - began) / 20, 1))
 
 
-def _attach(remote: Remote, task_id: str, *, tty: bool) -> None:
+def _attach(client: Client, task_id: str, *, tty: bool) -> None:
     def resize(rows: int, columns: int) -> bool:
         try:
-            remote.call("POST", f"/containers/task/{task_id}/resize", h=rows, w=columns)
+            client.request("POST", f"/containers/task/{task_id}/resize", h=rows, w=columns)
         except ShoalError:  # not started yet
             return False
         return True
 
-    with remote.hijack(f"/containers/task/{task_id}/attach", stream=1, stdin=1, stdout=1, stderr=1) as stream:
+    with client.hijack(f"/containers/task/{task_id}/attach", stream=1, stdin=1, stdout=1, stderr=1) as stream:
         terminal.pump(stream, terminal=tty, resize=resize)
-    remote.disconnect()  # it has been idle for as long as the command ran
 
 
-def _status(remote: Remote, task_id: str) -> int:
+def _status(client: Client, task_id: str) -> int:
     deadline = time.monotonic() + STATUS_S
     while time.monotonic() < deadline:
         with contextlib.suppress(Unavailable):
-            task = remote.get(f"/tasks/{task_id}")
-            status = task["Status"]
-            code = int(status.get("ContainerStatus", {}).get("ExitCode", 0))
-            if status["State"] == "complete" or status.get("Err") == f"task: non-zero exit ({code})":
+            task = client.get(f"/tasks/{task_id}", TaskView)
+            status = task.status
+            code = (status.container_status.exit_code or 0) if status.container_status else 0
+            if status.state == "complete" or status.err == non_zero_exit(code):
                 return code
-            if status["State"] in _ENDED:
-                sys.stderr.write(f"shoald: the task did not finish: {printable(reason(task))}\n")
+            if status.state in _ENDED:
+                output.error(f"the task did not finish: {reason(task)}")
                 return code if code > 0 else FAILED
         time.sleep(POLL_S)
     raise Unavailable(f"lost the connection to task {task_id}. It is being stopped, and may not have finished")
 
 
-def _remove(remote: Remote, name: str) -> None:
+def _remove(client: Client, name: str) -> None:
     """Stops the command if it still runs."""
     try:
-        remote.call("DELETE", f"/services/{name}")
+        client.request("DELETE", f"/services/{name}")
     except NotFound:
         pass
     except ShoalError as error:
-        sys.stderr.write(f"warning: cannot remove the temporary service {name}: {error.message}\n")
+        output.warn(f"cannot remove the temporary service {name}: {error.message}")

@@ -13,7 +13,7 @@ from cli.main import main
 
 
 def test_help_names_the_flags_and_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--help"]) == 0
+    assert main(["--help"], "shoald") == 0
     told = capsys.readouterr().out
     commands = told[: told.index("--data-root")]
     assert all(f"\n  {name} " in commands for name in COMMANDS)
@@ -22,7 +22,7 @@ def test_help_names_the_flags_and_the_commands(capsys: pytest.CaptureFixture[str
 @pytest.mark.parametrize("name", sorted(COMMANDS))
 def test_each_command_has_help_of_its_own(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as done:
-        main([name, "--help"])
+        main([name, "--help"], "shoald")
     assert done.value.code == 0
     assert f"shoald {name}" in capsys.readouterr().out
 

@@ -19,18 +19,12 @@ def test_an_update_is_reported_field_by_field() -> None:
     assert list(compared(a_spec("A=1"), a_spec("A=1"), "")) == []
     assert list(compared(a_spec("A=1"), a_spec("A=2"), "its tasks would be replaced")) == [
         "service web would change; its tasks would be replaced",
-        '    TaskTemplate.ContainerSpec.Env: ["A=1"] -> ["A=2"]',
+        "    Env.A: changed",
     ]
     assert list(compared(a_spec(replicas=0), a_spec(replicas=3), "")) == [
         "service web would change; its tasks stay",
         "    Mode.Replicated.Replicas: 0 -> 3",
     ]
-
-
-def test_long_values_are_cut() -> None:
-    assert "…" in list(compared(a_spec(), a_spec("A=" + "x" * 500), ""))[1]
-    same = "A=" + "x" * 500
-    assert list(compared(a_spec(same, "B=1"), a_spec(same, "B=2"), ""))[1].endswith('xx", "B=2"]')
 
 
 def test_a_refusal_names_its_object() -> None:

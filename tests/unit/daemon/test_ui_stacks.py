@@ -12,12 +12,12 @@ import pytest
 from aiohttp import web
 
 from api.client import stackcli
+from api.client.aio import AsyncClient
 from api.errors import InvalidArgument, Unavailable, Upstream
 from base.ipc.channel import Channel
 from daemon.ui import stacks as stacks_module
 from daemon.ui import wire
 from daemon.ui.backend import UiBackend
-from daemon.ui.daemonapi import DaemonApi
 from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import newer
 
@@ -58,7 +58,7 @@ async def writes(tmp_path):
 
 @pytest.fixture
 async def stacks(tmp_path, writes):
-    api = DaemonApi(str(tmp_path / "api.sock"))
+    api = AsyncClient(str(tmp_path / "api.sock"))
     made = Stacks(str(tmp_path / "api.sock"), api)
     yield made
     await made.close()

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from api.client.remote import Remote
 from api.types.auth import decode_auth
 from api.types.swarm import ContainerSpec, EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
 from cli.swarm.logins import auth_header
@@ -34,14 +33,6 @@ def test_a_login_goes_only_to_its_registry(config: Path) -> None:
     images = ("me/app:1", "r.test:5000/app", "other.test/app", "gone.test/app")
     logins = [decode_auth(auth_header(image).get("X-Registry-Auth", "")) for image in images]
     assert [each and (each.username, each.password) for each in logins] == [("hub", "a:b"), ("helper", "c"), None, None]
-
-
-def test_the_daemon_is_chosen_as_by_the_docker_cli(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert Remote().name == "unix:///run/shoal/shoal.sock"
-    config.write_text('{"currentContext": "prod"}')
-    assert (Remote().name, Remote().environment.get("DOCKER_HOST")) == ("docker context prod", None)
-    monkeypatch.setenv("DOCKER_HOST", "ssh://one")
-    assert (Remote().name, Remote("ssh://two").environment["DOCKER_HOST"]) == ("ssh://one", "ssh://two")
 
 
 def test_no_request_reaches_a_one_off_task() -> None:

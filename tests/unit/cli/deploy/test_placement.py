@@ -7,7 +7,7 @@ from typing import Any
 from api.types.objects import Node, NodeDescription
 from api.types.swarm import NodeSpec, ServiceSpec
 from api.types.volumeviews import SwarmVolume
-from cli.swarm.deploy.model import Client, Stack
+from cli.swarm.deploy.model import Stack, Workstation
 from cli.swarm.deploy.placement import Cluster, Placer
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed
@@ -27,7 +27,7 @@ def mounting(*sources: str, on: str = "", replicas: int = 1, **keys: Any) -> dic
 
 
 def stack_of(services: dict[str, Any]) -> Stack:
-    client = Client(
+    client = Workstation(
         read=bytes,
         variable={}.get,
         is_project_path=lambda path: path.startswith("/p/"),

@@ -10,7 +10,7 @@ from api.errors import InvalidArgument
 from api.types.swarm import ServiceSpec
 from api.wire import templates
 from cli.swarm.deploy.document import Findings
-from cli.swarm.deploy.model import Client, Stack
+from cli.swarm.deploy.model import Stack, Workstation
 from cli.swarm.deploy.stack import translate
 from manager.controlapi.validate import service_spec
 
@@ -18,7 +18,7 @@ FILES = {"/p/public": (b"a", 0o644), "/p/private": (b"b", 0o600), "/p/other": (b
 
 
 def stack_of(services: dict[str, Any], *, is_manager: bool = True, **top: Any) -> tuple[Stack, Findings]:
-    client = Client(
+    client = Workstation(
         read=lambda path: FILES[path][0],
         variable={"TOKEN": "t"}.get,
         is_project_path=lambda path: path.startswith("/p/"),

@@ -1,4 +1,4 @@
-"""The web UI's client of the daemon's API, on a unix socket."""
+"""The client of the API for an event loop, on a unix socket. The web UI passes its responses on as they arrive."""
 
 from __future__ import annotations
 
@@ -6,16 +6,19 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator
-from typing import Any
+from typing import Any, TypeVar
 
 import aiohttp
 import msgspec
 from yarl import URL
 
-from api.errors import Unavailable, Upstream
+from api.client.responses import decode, error_of
+from api.errors import KIND_HEADER, Unavailable, Upstream
 
 HEAD_BYTES_MAX = 16 * 1024
 VERSION = "v1.44"
+
+T = TypeVar("T")
 
 
 async def pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
@@ -27,7 +30,7 @@ async def pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         raise Unavailable(f"the daemon has exited: {error}") from None
 
 
-class DaemonApi:
+class AsyncClient:
     """The API of one daemon."""
 
     def __init__(self, socket: str) -> None:
@@ -55,13 +58,14 @@ class DaemonApi:
         async with response:
             yield response
 
-    async def ask(self, path: str, value: Any) -> Any:
-        """POST a JSON value and return the JSON answer. Raises Upstream with the daemon's message for an error."""
-        async with self.request("POST", path, body=msgspec.json.encode(value)) as response:
-            data = await response.read()
-            if response.status >= 400:
-                raise Upstream(str(msgspec.json.decode(data)["message"]))
-            return msgspec.json.decode(data) if data.strip() else None
+    async def call(self, method: str, path: str, kind: type[T], body: object = None, *, query: str = "") -> T:
+        """`body` is sent as JSON. Raises the daemon's error as its kind."""
+        data = b"" if body is None else msgspec.json.encode(body)
+        async with self.request(method, path, query=query, body=data) as response:
+            content = b"".join([piece async for piece in pieces(response)])
+        if response.status >= 300:
+            raise error_of(response.status, response.headers.get(KIND_HEADER), content)
+        return decode(content, kind)
 
     async def take_over(self, path: str, value: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """POST a JSON value and turn the connection into a byte stream. Raises Upstream if the daemon refuses."""

@@ -1,0 +1,90 @@
+"""Reaches a daemon as the docker CLI does, with `ssh HOST docker system dial-stdio`, but over one SSH connection.
+
+The first `ssh` becomes the master of the others (ControlMaster). The docker commands that we start find an `ssh` in
+their PATH that uses the same master.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import shutil
+import socket
+import subprocess
+import tempfile
+import threading
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from api.client.target import Target
+from api.errors import NotFound
+
+IDLE_S: Final = 60
+"""After that, the master of a killed command exits."""
+EXIT_S: Final = 2.0
+
+
+class SshTransport:
+    def __init__(self, target: Target) -> None:
+        """Raises NotFound without an SSH client."""
+        if (program := shutil.which("ssh")) is None:
+            raise NotFound(f"cannot reach the daemon at {target.name}: ssh is not in the PATH")
+        url = target.url
+        self._directory = Path(tempfile.mkdtemp(prefix="shoal-", dir="/tmp"))  # a socket's path must be short
+        self._ssh = [os.path.abspath(program), "-o", f"ControlPath={self._directory}/%C"]
+        self._destination = [
+            *(["-l", unquote(url.username)] if url.username else []),
+            *(["-p", str(url.port)] if url.port else []),
+            *("--", _host_of(url.netloc)),
+        ]
+        daemon = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
+        self._command = shlex.join(["docker", *daemon, "system", "dial-stdio"])
+        self._errors = self._directory / "errors"
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._lock = threading.Lock()
+
+    def connect(self) -> socket.socket:
+        options = ["ControlMaster=auto", f"ControlPersist={IDLE_S}", "ConnectTimeout=30", "ServerAliveInterval=15"]
+        options += ["RemoteCommand=none", "ClearAllForwardings=yes"]  # the user's settings for interactive logins
+        command = [*self._ssh, "-T", *(f"-o{each}" for each in options), *self._destination, self._command]
+        ours, theirs = socket.socketpair()
+        with self._lock, theirs, self._errors.open("ab") as errors:
+            self._processes = [each for each in self._processes if each.poll() is None]
+            if not self._processes:
+                errors.truncate(0)
+            self._processes.append(
+                subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors)
+            )
+        return ours
+
+    def failure(self) -> str:
+        """What ssh, or the remote command, has printed."""
+        with contextlib.suppress(subprocess.TimeoutExpired, IndexError):
+            self._processes[-1].wait(0.2)
+        return " ".join(self._errors.read_text(errors="replace")[-2000:].split()) if self._errors.exists() else ""
+
+    def environment(self, base: dict[str, str]) -> dict[str, str]:
+        wrapper = self._directory / "bin/ssh"
+        if not wrapper.exists():
+            wrapper.parent.mkdir()
+            wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(self._ssh)} -oControlMaster=no "$@"\n')
+            wrapper.chmod(0o700)
+        return base | {"PATH": os.pathsep.join([str(wrapper.parent), base.get("PATH", os.defpath)])}
+
+    def close(self) -> None:
+        if any(each.is_socket() for each in self._directory.iterdir()):
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                command = [*self._ssh, "-O", "exit", *self._destination]
+                subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=EXIT_S, check=False)
+        for process in self._processes:
+            process.kill()
+            process.wait()
+        shutil.rmtree(self._directory, ignore_errors=True)
+
+
+def _host_of(netloc: str) -> str:
+    """In its own case, unlike `hostname`: the patterns of ssh_config are matched against it."""
+    address = netloc.rpartition("@")[2]
+    return address[1:].partition("]")[0] if address.startswith("[") else address.partition(":")[0]

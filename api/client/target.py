@@ -1,0 +1,126 @@
+"""Which daemon a command addresses. The rules are those of the docker CLI; only the default socket differs."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import SplitResult, urlsplit
+
+import msgspec
+
+from api.errors import InvalidArgument, NotFound
+from api.wire.hosts import DEFAULT_HOST
+
+DEFAULT_CONTEXT: Final = "default"
+
+
+class Tls(NamedTuple):
+    directory: Path
+    """With ca.pem, cert.pem and key.pem. Each may be missing."""
+    verify: bool
+
+
+class Target(NamedTuple):
+    host: str
+    """`unix://`, `ssh://` or `tcp://`."""
+    context: str = ""
+    tls: Tls | None = None
+
+    @property
+    def name(self) -> str:
+        return f"{self.host} (docker context {self.context})" if self.context else self.host
+
+    @property
+    def is_local(self) -> bool:
+        return self.host.startswith("unix://")
+
+    @property
+    def path(self) -> str:
+        """Of a local daemon's socket."""
+        return self.host.removeprefix("unix://")
+
+    @property
+    def url(self) -> SplitResult:
+        return urlsplit(self.host)
+
+    def environment(self) -> dict[str, str]:
+        """For docker commands that must reach the same daemon."""
+        others = {name: value for name, value in os.environ.items() if name not in ("DOCKER_HOST", "DOCKER_CONTEXT")}
+        return others | ({"DOCKER_CONTEXT": self.context} if self.context else {"DOCKER_HOST": self.host})
+
+
+def resolve(host: str | None = None, context: str | None = None, environment: Mapping[str, str] = os.environ) -> Target:
+    """The first of: `--context`, `-H`, DOCKER_HOST, DOCKER_CONTEXT, the current context, this host's daemon.
+
+    Raises InvalidArgument, or NotFound for an unknown context.
+    """
+    if host and context:
+        raise InvalidArgument("use either --host or --context, not both")
+    if host == "" or context == "":  # an unset variable of a script must not select another swarm
+        raise InvalidArgument(f"the value of {'--host' if host == '' else '--context'} is empty")
+    host = host or environment.get("DOCKER_HOST")
+    if not context and not host:
+        context = environment.get("DOCKER_CONTEXT") or docker_config(environment).get("currentContext")
+    if context and context != DEFAULT_CONTEXT:
+        return _of_context(str(context), config_directory(environment))
+    verify = bool(environment.get("DOCKER_TLS_VERIFY"))
+    directory = Path(environment.get("DOCKER_CERT_PATH") or config_directory(environment))
+    return _checked(
+        host or DEFAULT_HOST, "", Tls(directory, verify) if verify or environment.get("DOCKER_TLS") else None
+    )
+
+
+def local(host: str) -> Target:
+    """For a command that needs the daemon's files. Raises InvalidArgument for anything but a unix socket."""
+    if not host.startswith("unix://"):
+        raise InvalidArgument(f"{host}: this command acts on this host, and supports only unix sockets")
+    return _checked(host, "", None)
+
+
+def config_directory(environment: Mapping[str, str] = os.environ) -> Path:
+    return Path(environment.get("DOCKER_CONFIG") or f"{environment.get('HOME') or os.path.expanduser('~')}/.docker")
+
+
+def docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]:
+    """The docker CLI's config.json; empty if it is missing or invalid, as for the docker CLI."""
+    try:
+        return msgspec.json.decode((config_directory(environment) / "config.json").read_bytes(), type=dict[str, Any])
+    except (OSError, msgspec.DecodeError):
+        return {}
+
+
+def _of_context(name: str, config: Path) -> Target:
+    digest = hashlib.sha256(os.fsencode(name)).hexdigest()
+    path = config / "contexts/meta" / digest / "meta.json"
+    try:
+        endpoint = msgspec.json.decode(path.read_bytes())["Endpoints"]["docker"]
+        host, verify = str(endpoint["Host"]), not endpoint.get("SkipTLSVerify")
+    except FileNotFoundError:
+        raise NotFound(f"the docker context {name} does not exist: docker context ls lists the contexts") from None
+    except (OSError, msgspec.DecodeError, KeyError, TypeError) as error:
+        raise InvalidArgument(f"cannot read the docker context {name} in {path}: {error}") from None
+    directory = config / "contexts/tls" / digest / "docker"
+    return _checked(host, name, Tls(directory, verify) if directory.is_dir() or not verify else None)
+
+
+def _checked(host: str, context: str, tls: Tls | None) -> Target:
+    host = host.strip()
+    host = DEFAULT_HOST if host == "unix://" else host if "://" in host else f"tcp://{host}"
+    if host.startswith("unix://"):
+        return Target(host, context)
+    try:
+        url = urlsplit(host)
+        port = url.port
+    except ValueError as error:
+        raise InvalidArgument(f"invalid address {host}: {error}") from None
+    if url.password is not None:
+        raise InvalidArgument(f"invalid address for {url.hostname}: it must not contain a password")
+    if url.scheme == "ssh" and url.hostname and not url.query and not url.fragment:
+        return Target(host, context)
+    if url.scheme == "tcp" and not url.path.strip("/"):
+        address = (url.netloc.rpartition(":")[0] if port else url.netloc.rstrip(":")) or "localhost"
+        return Target(f"tcp://{address}:{port or (2376 if tls else 2375)}", context, tls)
+    raise InvalidArgument(f"invalid address {host}: use unix:///PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST:PORT")

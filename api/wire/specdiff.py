@@ -1,0 +1,97 @@
+"""The difference between two service specs, as text. Pure.
+
+The output often ends up in a CI log, so values that tend to hold passwords are hidden unless the user asks for them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+
+from api.types.swarm import PinnedImage, ServiceSpec
+
+SHOWN_MAX: Final = 100
+"""Characters of a value."""
+_CONTAINER: Final = "TaskTemplate.ContainerSpec."
+_HIDDEN: Final = re.compile(
+    r"Env\..*|Args|Command|Healthcheck\.Test|LogDriver\.Options\..*|\w*Labels\..*(passw|secret|token|auth|command).*",
+    re.IGNORECASE | re.DOTALL,
+)
+_URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)")
+
+
+def differences(before: ServiceSpec, after: ServiceSpec, *, show_values: bool = False) -> Iterator[str]:
+    """An indented line for each field, label, variable, mount, secret and config that differs."""
+    old, new = _entries(before), _entries(after)
+    for name in sorted(old.keys() | new.keys()):
+        if old.get(name) == new.get(name):
+            continue
+        texts = [_text(each.get(name), show_values) for each in (old, new)]
+        if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
+            yield f"    {name}: {'added' if name not in old else 'changed' if name in new else 'removed'}"
+        else:
+            yield f"    {name}: {_change(*texts)}"
+
+
+def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
+    """A spec's values other than defaults, by path; lists and maps are whole."""
+    found: dict[str, Any] = {}
+    for field in msgspec.structs.fields(spec):
+        value = getattr(spec, field.name)
+        name = f"{path}.{field.encode_name}".strip(".")
+        if isinstance(value, PinnedImage):
+            found[name] = value.id
+        elif isinstance(value, msgspec.Struct):
+            found |= _flat(value, name)
+        elif (value or (value == 0 and field.name == "replicas")) and value != field.default:
+            found[name] = msgspec.to_builtins(value)
+    return found
+
+
+def _entries(spec: ServiceSpec) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for path, value in _flat(spec).items():
+        name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")
+        name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
+        if name == "ContainerLabels" and (pin := spec.task_template.pinned_image) is not None:
+            value = {key: each for key, each in value.items() if each != pin.id}  # shown as PinnedImage
+        elif name == "Env":
+            value = dict(each.partition("=")[::2] for each in value)
+        elif name in ("Secrets", "Configs"):
+            value = {each["File"]["Name"]: _reference(each, name) for each in value if each.get("File")}
+        found |= {f"{name}.{key}": each for key, each in value.items()} if isinstance(value, dict) else {name: value}
+    return found
+
+
+def _reference(reference: dict[str, Any], kind: str) -> str:
+    file = reference["File"]
+    name = reference.get(f"{kind.removesuffix('s')}Name")
+    return f"{name} ({file.get('UID')}:{file.get('GID')} {file.get('Mode', 0):04o})"
+
+
+def _text(value: Any, show_values: bool) -> str:
+    if value is None:
+        return "none"
+    text = value if isinstance(value, str) else msgspec.json.encode(value if show_values else _masked(value)).decode()
+    return text if show_values else _URL_LOGIN.sub("***", text)
+
+
+def _masked(value: Any) -> Any:
+    """The options of volume drivers have the passwords of network shares."""
+    if isinstance(value, list | tuple):
+        return [_masked(each) for each in value]
+    if isinstance(value, dict):
+        return {key: "***" if key == "Options" else _masked(each) for key, each in value.items()}
+    return value
+
+
+def _change(*texts: str) -> str:
+    """Long values are shortened to the part where they begin to differ."""
+    shortest = min(map(len, texts))
+    same = next((at for at, (one, other) in enumerate(zip(*texts, strict=False)) if one != other), shortest)
+    start = max(same - SHOWN_MAX // 5, 0) if same > SHOWN_MAX - SHOWN_MAX // 5 else 0
+    end = start + SHOWN_MAX
+    return " -> ".join("..." * bool(start) + text[start:end] + "..." * (len(text) > end) for text in texts)

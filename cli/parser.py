@@ -1,0 +1,74 @@
+"""The argument parser of all commands."""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+import textwrap
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NoReturn
+
+from cli import output
+
+DESCRIBE: Final = "\0"
+"""As the only argument, it makes a command raise `Described`. No real argument can contain it."""
+SERVICE, STACK, NODE = "SERVICE", "STACK", "NODE"
+"""The shell completes an argument whose metavar has one of these words with names from the swarm."""
+
+
+class Described(Exception):
+    def __init__(self, parser: Parser) -> None:
+        self.parser = parser
+
+
+class _Formatter(argparse.HelpFormatter):
+    def _fill_text(self, text: str, width: int, indent: str) -> str:
+        return text if text.startswith("examples:") else textwrap.fill(text, width)
+
+
+class Parser(argparse.ArgumentParser):
+    def __init__(self, name: str = "", description: str = "", examples: Sequence[str] = (), **options: Any) -> None:
+        """`examples`: the words after the command's name. `add_parser` passes `prog` instead of `name`."""
+        prog = options.pop("prog", None) or f"{output.program} {name}"
+        self.examples = [f"{prog} {each}".rstrip() for each in examples]
+        epilog = "\n  ".join(["examples:", *self.examples]) if examples else None
+        super().__init__(prog, description=description, epilog=epilog, formatter_class=_Formatter, **options)
+
+    def add_target(self) -> None:
+        """For `cli.swarm.connection.connect`."""
+        self.add_argument(
+            "-H",
+            "--host",
+            help="a manager: unix://, ssh:// or tcp:// (default: DOCKER_HOST, docker's context, this host)",
+        )
+        self.add_argument("--context", help="a docker context, instead of --host")
+
+    def parse(self, words: Sequence[str]) -> argparse.Namespace:
+        """Exits for `--help` and for wrong arguments."""
+        if list(words) == [DESCRIBE]:
+            raise Described(self)
+        given, rest = self.parse_known_args(list(words))
+        if rest:
+            flags = [flag for parser in (self, *self.subcommands.values()) for flag in parser._option_string_actions]
+            self.error(f"unrecognized arguments: {' '.join(rest)}{suggestion(rest[0].partition('=')[0], flags)}")
+        return given
+
+    @property
+    def subcommands(self) -> dict[str, Parser]:
+        found = (action.choices for action in self._actions if isinstance(action, argparse._SubParsersAction))
+        return dict(next(found, {}))
+
+    def _check_value(self, action: argparse.Action, value: Any) -> None:
+        if action.choices is not None and value not in action.choices:
+            names = list(map(str, action.choices))
+            hint = suggestion(str(value), names) or f". Choose from {', '.join(names)}"
+            raise argparse.ArgumentError(action, f"invalid choice: {value!r}{hint}")
+
+    def error(self, message: str) -> NoReturn:
+        self.exit(2, f"{self.prog}: error: {output.printable(message)}\nRun '{self.prog} --help' for usage.\n")
+
+
+def suggestion(word: str, names: Iterable[str]) -> str:
+    """A sentence to append to an error, or ""."""
+    found = difflib.get_close_matches(word, [name for name in names if name != word], 1, 0.65)
+    return f". Did you mean {found[0]}?" if found else ""

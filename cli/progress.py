@@ -1,0 +1,85 @@
+"""Progress of long work: lines that are redrawn on a terminal, and printed at each change elsewhere."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from typing import Final, Self, TextIO
+
+from cli import output
+
+TICK_S: Final = 0.15
+SPINNER: Final = "|/-\\"
+
+
+class Progress:
+    """A line for each key. Use it as a context manager, and print nothing else within the block."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream, self._live = stream, output.is_terminal(stream)
+        self._lines: dict[str, tuple[str, bool]] = {}
+        self._drawn = 0
+        self._began = time.monotonic()
+        self._lock, self._ended = threading.Lock(), threading.Event()
+        self._ticker = threading.Thread(target=self._tick, name="progress", daemon=True)
+
+    def __enter__(self) -> Self:
+        if self._live:
+            self._ticker.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._ended.set()
+        if self._live:
+            self._ticker.join()
+            self._draw()
+
+    def show(self, line: str, key: str = "", *, done: bool = False) -> None:
+        """Replace the line of `key`."""
+        line = output.printable(line)
+        with self._lock:
+            changed = line != self._lines.get(key, ("",))[0]
+            self._lines[key] = (line, done)
+        if changed and line and not self._live:
+            output.write(self._stream, f"{line}\n")
+
+    def _tick(self) -> None:
+        while not self._ended.wait(TICK_S):
+            self._draw()
+
+    def _draw(self) -> None:
+        """A line that wraps, or leaves the screen, could not be redrawn. So only the last drawing is complete."""
+        with self._lock:
+            entries = [each for each in self._lines.values() if each[0]]
+        if self._ended.is_set():
+            lines = [line for line, _ in entries]
+        else:
+            size, elapsed = os.get_terminal_size(self._stream.fileno()), time.monotonic() - self._began
+            columns, rows = size.columns or 80, size.lines or 24
+            spinner, tail = SPINNER[int(elapsed / TICK_S) % len(SPINNER)], f" ({elapsed:.0f} s)"
+            if len(entries) >= rows:
+                entries = sorted(entries, key=lambda each: each[1])[: rows - 1]
+            lines = [
+                output.styled(f"  {line[: columns - 3]}", output.GREEN, self._stream)
+                if done
+                else f"{spinner} {line[: max(columns - 3 - len(tail), 0)]}{tail}"
+                for line, done in entries
+            ]
+        erase = f"\x1b[{self._drawn}A\r\x1b[J" if self._drawn else ""
+        output.write(self._stream, erase + "".join(f"{line}\n" for line in lines))
+        self._drawn = len(lines)
+
+
+@contextlib.contextmanager
+def waiting(line: str) -> Iterator[None]:
+    """For one long request: on a terminal, a line with the elapsed time."""
+    with Progress(sys.stderr) as progress:
+        progress.show(line if output.is_terminal(sys.stderr) else "")
+        try:
+            yield
+        finally:
+            progress.show("")

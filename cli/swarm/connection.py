@@ -1,0 +1,30 @@
+"""Opens the client for a command's `-H` and `--context`."""
+
+from __future__ import annotations
+
+import argparse
+
+from api.client.client import Client, segment
+from api.client.target import resolve
+from api.errors import InvalidArgument
+from api.wire.hosts import DEFAULT_HOST
+from cli import output
+
+
+def connect(given: argparse.Namespace, *, changes: bool) -> Client:
+    """`changes`: the command changes the swarm, so it names a remote target first. Raises as `resolve`."""
+    target = resolve(given.host, given.context)
+    if changes and (not target.is_local or (target.context and target.host != DEFAULT_HOST)):
+        output.note(f"target: {target.name}")
+    return Client(target)
+
+
+def service_path(service: str) -> str:
+    """Raises InvalidArgument."""
+    return f"/services/{segment(not_empty(service))}"
+
+
+def not_empty(service: str) -> str:
+    if not service:
+        raise InvalidArgument("the service's name is empty: docker service ls lists the names")
+    return service
