@@ -13,6 +13,7 @@ nav:
       - switching.md
       - images.md
       - https.md
+      - https-options.md
       - volumes.md
       - availability.md
       - draining.md

@@ -41,6 +41,7 @@ class User(IntEnum):
     STACKS = 65523
     """The docker CLI, while it reads compose files of the web UI's users."""
     HTTP_PROXY = 65530
+    LEGO = 65531
 
 
 class Unprivileged:

@@ -65,6 +65,7 @@ from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
+from daemon.swarmwide.accesslog import AccessLogs
 from daemon.swarmwide.api import SwarmWideApi
 from daemon.system import System
 from daemon.ui.embedded import EmbeddedUi
@@ -100,6 +101,7 @@ class Daemon:
         self._tunnel_api = TunnelApi(self._engine, authz)
         self._images = SwarmImages(self._engine, config)
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
+        access_logs = AccessLogs(self._engine.networks.access_log)
         self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
         self._swarm = Swarm(
             config,
@@ -113,6 +115,7 @@ class Daemon:
             [
                 (self._images.run, "images", OnFailure.RESTART),
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
+                (access_logs.run, "access-logs", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
@@ -148,7 +151,7 @@ class Daemon:
             *stacks.routes(lambda: self._swarm.manager().stacks, self._images),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
-            *httpproxy.routes(self._swarm),
+            *httpproxy.routes(self._swarm, access_logs),
             *node.routes(self._swarm),
             *service.routes(self._swarm, self._images),
             *secret.routes(self._swarm),

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parent.parent
 STAGES = {"site": "site-full", "kernel": "kernel", "arm64": "arm64", "hosts": "hosts"}
 """By directory. The on-request tests of all others are in the stage `thorough`."""
 RULES = {
-    "*/httpproxy* api/wire/httplabels.py */httpport.py": "*/test_http* */test_acme.py site/test_site.py",
+    "*/httpproxy* api/wire/http[lp]* */httpport.py */accesslog.py": "*/test_http* */test_acme.py site/test_site.py",
     "*/volumes/* */volume*.py */homes.py": "*/volumes/* site/test_database.py",
     "cli/swarm/deploy/* cli/swarm/oneoff/* examples/*": "*/test_deploy.py",
     "worker/engine/networks/* manager/allocator/*": "integration/networks/* e2e/networking/* kernel/test_e[ns][cp]*",

@@ -142,11 +142,12 @@ class OverlayService(Record, frozen=True, kw_only=True):
 
     @property
     def without_keys(self) -> OverlayService:
-        """As a node stores it: private keys are not written to its disk."""
+        """As a node stores it: private keys and password hashes are not written to its disk."""
         if self.http is None:
             return self
         certificates = [replace(certificate, pem=b"") for certificate in self.http.certificates]
-        return replace(self, http=replace(self.http, certificates=certificates))
+        routes = [replace(each, users=each.users and replace(each.users, lines="")) for each in self.http.routes]
+        return replace(self, http=replace(self.http, certificates=certificates, routes=routes))
 
     @property
     def entrances(self) -> list[OverlayPort]:

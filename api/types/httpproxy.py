@@ -20,6 +20,12 @@ class HttpListeners(Record, frozen=True, kw_only=True):
     https_port: int = 443
     trusted_proxies: list[str] = []
     """Subnets of clients whose X-Forwarded-* headers are kept."""
+    access_log: bool = True
+
+    def origin(self, host: str, *, tls: bool) -> str:
+        """The start of a URL."""
+        scheme, port, usual = ("https", self.https_port, 443) if tls else ("http", self.http_port, 80)
+        return f"{scheme}://{host}" + ("" if port == usual else f":{port}")
 
 
 class HttpBackend(Record, frozen=True, kw_only=True):
@@ -40,6 +46,57 @@ class HostCertificate(Record, frozen=True, kw_only=True):
         return f"HostCertificate(host={self.host!r}, id={self.id!r})"
 
 
+class ForwardAuth(Record, frozen=True, kw_only=True):
+    service: str
+    """Its name, in lower case."""
+    path: str
+
+
+class RateLimit(Record, frozen=True, kw_only=True):
+    requests: int
+    period_s: int
+
+
+class HttpPolicy(Record, frozen=True, kw_only=True):
+    """What the proxy does with the requests of a route (docs/https-options.md)."""
+
+    allow: tuple[str, ...] = ()
+    """Subnets; empty: all clients."""
+    users_secret: str = ""
+    """The name of the secret for basic authentication."""
+    forward_auth: ForwardAuth | None = None
+    identity_headers: tuple[str, ...] = ()
+    """Copied from the response of `forward_auth` to the request."""
+    removed_headers: tuple[str, ...] = ()
+    """Of clients' requests."""
+    headers: tuple[tuple[str, str], ...] = ()
+    """Of responses. An empty value removes the header."""
+    redirect: str = ""
+    strip_prefix: bool = False
+    compress: bool = False
+    maintenance: bool = False
+    page_config: str = ""
+    """The name of the config with the maintenance page."""
+    rate_limit: RateLimit | None = None
+    body_limit: int = 0
+
+    @property
+    def controls_access(self) -> bool:
+        return bool(self.allow or self.users_secret or self.forward_auth)
+
+
+class HttpUsers(Record, frozen=True, kw_only=True):
+    """For basic authentication."""
+
+    id: str
+    """Of the secret."""
+    lines: str = ""
+    """`USER:HASH`. Nodes leave them out of their stored records."""
+
+    def __repr__(self) -> str:
+        return f"HttpUsers(id={self.id!r})"
+
+
 class HttpRoute(Record, frozen=True, kw_only=True):
     """The requests that go to a service."""
 
@@ -55,6 +112,20 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     acme_thumbprint: str = ""
     """Of the ACME account's public key. With it a node can answer every HTTP-01 challenge for `hosts`."""
     priority: int = 0
+    log: bool = True
+    routes: list[HttpRoute] = []
+    """All routes of a service that has several, or a policy. This record then has their hosts and certificates, and no
+    paths: a node of release 0.2.0, which would ignore a policy, finds nothing to serve. The next fields are set only in
+    this list."""
+    name: str = ""
+    policy: HttpPolicy | None = None
+    users: HttpUsers | None = None
+    """None if the policy's secret is missing or unusable."""
+    page: bytes = b""
+
+    @property
+    def served(self) -> list[HttpRoute]:
+        return self.routes or [self]
 
 
 # --- stored by managers -----------------------------------------------------------------------------------------------
@@ -86,6 +157,14 @@ class HttpConfig(Record, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"HttpConfig(listeners={self.listeners!r})"
+
+
+class HttpAccessControl(Record, frozen=True, kw_only=True):
+    """Exists while a route has access control. A manager that is downgraded to release 0.2.0 would ignore those labels,
+    and serve the route to everybody. It cannot read this table, so it stops instead."""
+
+    id: str
+    meta: Meta = Meta()
 
 
 class AcmeOrder(Record, frozen=True, kw_only=True):
@@ -145,6 +224,7 @@ class HttpSettingsChange(Api, kw_only=True):
     acme_accept_terms: bool | None = None
     acme_email: str | None = None
     acme_ca_certificate: str | None = None
+    access_log: bool | None = None
 
 
 class CertificateReport(Api, kw_only=True):
@@ -156,6 +236,14 @@ class CertificateReport(Api, kw_only=True):
     error: str
     """Why there is no certificate, or no new one."""
     retry_at: str
+    tls: str = ""
+
+
+class NamedRouteReport(Api, kw_only=True):
+    name: str
+    urls: list[str]
+    port: int
+    options: list[str]
 
 
 class RouteReport(Api, kw_only=True):
@@ -172,6 +260,9 @@ class RouteReport(Api, kw_only=True):
     """Responses with a status of 500 or above."""
     unavailable: str = ""
     """Why requests get a 503."""
+    options: list[str] = []
+    """The names of those in effect for the main route, such as `basic-auth`."""
+    named_routes: list[NamedRouteReport] = []
 
 
 class ProxyReport(Api, kw_only=True):
@@ -193,6 +284,7 @@ class HttpReport(Api, kw_only=True):
     acme_email: str
     routes: list[RouteReport]
     proxies: list[ProxyReport]
+    access_log: bool = True
 
 
 class InternalCa(Api, kw_only=True):

@@ -29,6 +29,8 @@ HTTP_PROXY_LEVEL = 3
 """The first level whose nodes run the HTTP proxy and isolate its tasks, and whose managers have its tables."""
 HTTP_PRIORITY_LEVEL = 4
 """The first level whose proxies choose among the services that have the same route."""
+HTTP_OPTIONS_LEVEL = 4
+"""The first level whose proxies serve routes with a policy, and several routes of a service, and write access logs."""
 IDENTITY_LEVEL = 4
 """The first level whose nodes report the identities of volumes, adopt copies, and check backups."""
 HISTORY_LEVEL = 4

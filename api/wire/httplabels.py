@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument
-from api.types.httpproxy import HttpBackend
+from api.types.httpproxy import HttpBackend, HttpPolicy
 from api.types.swarm import ServiceSpec
+from api.wire import httppolicy
+from api.wire.httppolicy import HEADER, HOST_PATTERN, Options, boolean
 from base.text import whole
 
 PREFIX: Final = "shoal.http."
@@ -20,12 +24,19 @@ TLS: Final = "shoal.http.tls"
 PROTOCOL: Final = "shoal.http.protocol"
 STICKY: Final = "shoal.http.sticky"
 PRIORITY: Final = "shoal.http.priority"
-NAMES: Final = (HOST, PORT, PATH, TLS, PROTOCOL, STICKY, PRIORITY)
+LOG: Final = "shoal.http.log"
+ROUTE: Final = "shoal.http.route."
+"""`shoal.http.route.NAME.OPTION` is an option of a further route."""
+FIRST_NAMES: Final = (HOST, PORT, PATH, TLS, PROTOCOL, STICKY)
+"""Those of release 0.2.0."""
+NAMES: Final = (*FIRST_NAMES, PRIORITY, LOG, *(PREFIX + option for option in httppolicy.OPTIONS))
+FAMILIES: Final = (PREFIX + HEADER, ROUTE)
 
 ACME: Final = "acme"
 INTERNAL: Final = "internal"
 OFF: Final = "off"
 SECRET: Final = "secret:"
+DNS: Final = "dns:"
 
 CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
 HEALTH_PATH: Final = "/.well-known/shoal/health"
@@ -34,13 +45,16 @@ HOSTS_MAX: Final = 50
 """The certificates of a service reach a node in one message."""
 PATHS_MAX: Final = 20
 PRIORITY_MAX: Final = 1_000_000
+ROUTES_MAX: Final = 10
 
-_DNS_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-HOST_PATTERN: Final = re.compile(rf"(?=.{{1,253}}\Z)(?:\*\.)?(?:{_DNS_LABEL}\.)*(?![0-9]+\Z){_DNS_LABEL}")
 PATH_PATTERN: Final = re.compile(r"(?=.{1,256}\Z)/(?:(?!\.\.?/)[A-Za-z0-9._~@-]+/)*")
+ROUTE_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
+NO_POLICY: Final = HttpPolicy()
 
 
 class HttpLabels(NamedTuple):
+    """A route."""
+
     hosts: tuple[str, ...]
     paths: tuple[str, ...]
     """Each with a slash at both ends."""
@@ -48,21 +62,55 @@ class HttpLabels(NamedTuple):
     tls: str
     sticky: bool
     priority: int
+    name: str
+    """Empty for the main route."""
+    log: bool
+    policy: HttpPolicy
 
     @property
     def secret(self) -> str:
         """The name of the secret with the certificate; empty for the other modes."""
         return self.tls.removeprefix(SECRET) if self.tls.startswith(SECRET) else ""
 
+    @property
+    def secrets(self) -> list[str]:
+        """The names of all its secrets."""
+        return [name for name in (self.secret, dns_secret(self.tls), self.policy.users_secret) if name]
+
+
+def dns_secret(tls: str) -> str:
+    """The name of the secret with the DNS provider's credentials; empty for the other modes."""
+    return tls.removeprefix(DNS) if tls.startswith(DNS) else ""
+
+
+def is_acme(tls: str) -> bool:
+    return tls == ACME or tls.startswith(DNS)
+
+
+def routes(labels: Mapping[str, str]) -> tuple[HttpLabels, ...]:
+    """The main route first. None at all for invalid values that an earlier release has accepted."""
+    if HOST not in labels:
+        return ()
+    try:
+        return _parse(_ours(labels))
+    except InvalidArgument:
+        return ()
+
 
 def of(labels: Mapping[str, str]) -> HttpLabels | None:
-    """None without a route, and for invalid values that an earlier release has accepted."""
-    if HOST not in labels:
-        return None
-    try:
-        return _parse(*map(labels.get, NAMES))
-    except InvalidArgument:
-        return None
+    """The main route."""
+    return next(iter(routes(labels)), None)
+
+
+def needs_options(found: Sequence[HttpLabels]) -> bool:
+    """Whether a proxy of release 0.2.0 cannot serve these routes of a service."""
+    return len(found) > 1 or any(each.policy != NO_POLICY for each in found)
+
+
+def later_label(labels: Mapping[str, str]) -> str:
+    """A label that the managers of release 0.2.0 would misread; empty if there is none."""
+    known = (each for each in labels if each in NAMES or each.startswith(FAMILIES))
+    return next((each for each in known if each not in FIRST_NAMES or (each == TLS and dns_secret(labels[TLS]))), "")
 
 
 def on_ingress(spec: ServiceSpec) -> bool:
@@ -75,15 +123,34 @@ def is_misplaced(spec: ServiceSpec) -> bool:
     return HOST in spec.task_template.container_spec.labels and HOST not in spec.labels
 
 
+def backend_in(own: Sequence[HttpLabels], route: HttpLabels, main: HttpLabels) -> HttpBackend:
+    """Where a task that was created with the routes `own` serves `route`. `main` is the service's main route."""
+    same = (each for each in own if each.name == route.name)
+    return next(same, own[0] if own and route.backend == main.backend else route).backend
+
+
+def with_backends(labels: Mapping[str, str], task_labels: Mapping[str, str]) -> dict[str, str]:
+    """`labels` with the ports and protocols of such a task."""
+    changed, wanted = dict(labels), routes(labels)
+    for route in wanted:
+        backend = backend_in(routes(task_labels), route, wanted[0])
+        prefix = f"{ROUTE}{route.name}." if route.name else PREFIX
+        changed |= {f"{prefix}port": str(backend.port), f"{prefix}protocol": "h2c" if backend.h2c else "http"}
+    return changed
+
+
 def replaces_task(task_labels: Mapping[str, str], spec: ServiceSpec) -> bool:
-    """Whether a task with these labels must be replaced. A task keeps its port and protocol, so that an update can
+    """Whether a task with these labels must be replaced. A task keeps its ports and protocols, so that an update can
     change them together with the image. A task from before the first route is on the ingress network only if the
     service publishes a port."""
-    wanted = of(spec.labels)
-    if wanted is None:
+    wanted = routes(spec.labels)
+    if not wanted:
         return False
-    own = of(task_labels)
-    return not spec.on_mesh if own is None else own.backend != wanted.backend
+    own = routes(task_labels)
+    if not own:
+        return not spec.on_mesh
+    known = {each.backend for each in own}
+    return any(each.backend not in known or backend_in(own, each, wanted[0]) != each.backend for each in wanted)
 
 
 def check(spec: ServiceSpec) -> None:
@@ -92,11 +159,15 @@ def check(spec: ServiceSpec) -> None:
     if not given:
         return
     for name in given:
-        if name not in NAMES:
-            raise InvalidArgument(f"unknown label {name!r}: the labels of the HTTP proxy are {', '.join(NAMES)}")
+        if not _is_option(_split(name)[1]):
+            options = ", ".join(each.removeprefix(PREFIX) for each in NAMES)
+            raise InvalidArgument(
+                f"unknown label {name[:300]!r}: the labels of the HTTP proxy are {PREFIX}OPTION and "
+                f"{ROUTE}NAME.OPTION, with the options {options} and {HEADER}NAME"
+            )
     if HOST not in spec.labels:
         raise InvalidArgument(f"label {given[0]} needs the label {HOST} (example: shop.example.com)")
-    _parse(*map(spec.labels.get, NAMES))
+    _parse(_ours(spec.labels))
     networks = [*spec.task_template.networks, *spec.networks]
     if any((each if isinstance(each, str) else each.target) == "host" for each in networks):
         raise InvalidArgument(
@@ -104,52 +175,118 @@ def check(spec: ServiceSpec) -> None:
         )
 
 
+def _ours(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    return tuple(item for item in labels.items() if item[0].startswith(PREFIX))
+
+
+def _split(label: str) -> tuple[str | None, str]:
+    """(the name of the route, or None for the main one; the option)"""
+    if not label.startswith(ROUTE):
+        return None, label.removeprefix(PREFIX)
+    name, _, option = label.removeprefix(ROUTE).partition(".")
+    return name, option
+
+
+def _is_option(option: str) -> bool:
+    return PREFIX + option in NAMES or option.startswith(HEADER)
+
+
 @lru_cache(maxsize=4096)
-def _parse(
-    host: str,
-    port: str | None,
-    path: str | None,
-    tls: str | None,
-    protocol: str | None,
-    sticky: str | None,
-    priority: str | None,
-) -> HttpLabels:
-    hosts = _hosts(host)
-    if port is None:
+def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
+    """A further route has the options of the main route, except those that it sets."""
+    given: dict[str | None, dict[str, tuple[str, str]]] = {None: {}}
+    for label, value in sorted(labels):
+        name, option = _split(label)
+        if name is not None and not ROUTE_PATTERN.fullmatch(name):
+            raise InvalidArgument(f"invalid label {label[:300]!r}: a route's name has up to 32 of a-z, 0-9 and -")
+        given.setdefault(name, {})[option] = (label, value)
+    if len(given) > ROUTES_MAX:
+        raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
+    found = [_route(name or "", Options(given[None] | own)) for name, own in given.items()]
+    _check_together(found)
+    # The tasks trust these headers, so a client must not send them through a route without authentication either.
+    trusted = {header: None for each in found for header in each.policy.identity_headers}
+    return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
+
+
+def _route(name: str, options: Options) -> HttpLabels:
+    hosts: tuple[str, ...] = options.read("host", _hosts, ())
+    port = options.read("port", _port, 0)
+    if not port:
         raise InvalidArgument(f"label {HOST} needs the label {PORT}: the port on which the tasks listen (example: 80)")
-    number = whole(port)
-    if number is None or not 0 < number < 65536:
-        raise InvalidArgument(f"invalid label {PORT}={port!r}: expected a port from 1 to 65535")
-    tls = ACME if tls is None else tls
-    if tls not in (ACME, INTERNAL, OFF) and not (tls.startswith(SECRET) and tls != SECRET):
-        raise InvalidArgument(f"invalid label {TLS}={tls!r}: expected {ACME}, {INTERNAL}, {SECRET}NAME or {OFF}")
+    tls = options.read("tls", _tls, ACME)
     if tls == ACME and (wildcard := next((each for each in hosts if each.startswith("*")), None)):
         raise InvalidArgument(
-            f"label {HOST}: ACME's HTTP-01 challenge cannot validate the wildcard {wildcard}. "
-            f"List the names, or set {TLS} to {SECRET}NAME or {INTERNAL}"
+            f"label {options.labels['host'][0]}: ACME's HTTP-01 challenge cannot validate the wildcard {wildcard}. "
+            f"List the names, or set {TLS} to {DNS}NAME, {SECRET}NAME or {INTERNAL}"
         )
-    if protocol not in (None, "http", "h2c"):
-        raise InvalidArgument(f"invalid label {PROTOCOL}={protocol!r}: expected http, or h2c for gRPC")
-    if sticky not in (None, "true", "false"):
-        raise InvalidArgument(f"invalid label {STICKY}={sticky!r}: expected true or false")
-    rank = 0 if priority is None else whole(priority)
-    if rank is None or not 0 <= rank <= PRIORITY_MAX:
-        raise InvalidArgument(f"invalid label {PRIORITY}={priority!r}: expected a number from 0 to {PRIORITY_MAX}")
-    backend = HttpBackend(port=number, h2c=protocol == "h2c")
-    return HttpLabels(hosts, _paths("/" if path is None else path), backend, tls, sticky == "true", rank)
+    return HttpLabels(
+        hosts=hosts,
+        paths=options.read("path", _paths, ("/",)),
+        backend=HttpBackend(port=port, h2c=options.read("protocol", _is_h2c, False)),
+        tls=tls,
+        sticky=options.read("sticky", boolean, False),
+        priority=options.read("priority", _priority, 0),
+        name=name,
+        log=options.read("log", boolean, True),
+        policy=httppolicy.policy(options),
+    )
+
+
+def _check_together(found: Sequence[HttpLabels]) -> None:
+    taken: set[str] = set()
+    modes: dict[str, str] = {}
+    for route in found:
+        for host in route.hosts:
+            if same := taken & (keys := {host + path for path in route.paths}):
+                raise InvalidArgument(
+                    f"the service has the route {min(same).rstrip('/')} twice. "
+                    f"Set {ROUTE}{route.name}.host or {ROUTE}{route.name}.path to another value"
+                )
+            taken |= keys
+            if route.tls != OFF and modes.setdefault(host, route.tls) != route.tls:
+                raise InvalidArgument(f"host {host} has one certificate, so its routes need the same tls, or {OFF}")
+    if (count := len({host for route in found for host in route.hosts})) > HOSTS_MAX:
+        raise InvalidArgument(f"the routes of the service have {count} host names, and the limit is {HOSTS_MAX}")
+
+
+def _port(text: str) -> int:
+    number = whole(text)
+    if number is None or not 0 < number < 65536:
+        raise ValueError("expected a port from 1 to 65535")
+    return number
+
+
+def _tls(text: str) -> str:
+    if text not in (ACME, INTERNAL, OFF) and not (text.startswith((SECRET, DNS)) and text not in (SECRET, DNS)):
+        raise ValueError(f"expected {ACME}, {DNS}NAME, {INTERNAL}, {SECRET}NAME or {OFF}")
+    return text
+
+
+def _is_h2c(text: str) -> bool:
+    if text not in ("http", "h2c"):
+        raise ValueError("expected http, or h2c for gRPC")
+    return text == "h2c"
+
+
+def _priority(text: str) -> int:
+    rank = whole(text)
+    if rank is None or rank > PRIORITY_MAX:
+        raise ValueError(f"expected a number from 0 to {PRIORITY_MAX}")
+    return rank
 
 
 def _hosts(text: str) -> tuple[str, ...]:
     words = [word.strip() for word in text.split(",")]
     for word in words:
         if not word.isascii() or not HOST_PATTERN.fullmatch(word.lower()):
-            raise InvalidArgument(
-                f"invalid label {HOST}: {word[:300]!r} is not a host name. Expected names such as shop.example.com or "
-                "*.example.com, separated by commas, in ASCII (punycode), without a scheme, port or path"
+            raise ValueError(
+                f"{word[:300]!r} is not a host name. Expected names such as shop.example.com or *.example.com, "
+                "separated by commas, in ASCII (punycode), without a scheme, port or path"
             )
     hosts = tuple(dict.fromkeys(word.lower() for word in words))
     if len(hosts) > HOSTS_MAX:
-        raise InvalidArgument(f"invalid label {HOST}: it has {len(hosts)} names, and the limit is {HOSTS_MAX}")
+        raise ValueError(f"it has {len(hosts)} names, and the limit is {HOSTS_MAX}")
     return hosts
 
 
@@ -158,13 +295,13 @@ def _paths(text: str) -> tuple[str, ...]:
     for word in (word.strip() for word in text.split(",")):
         path = word if word.endswith("/") else f"{word}/"
         if not word or not PATH_PATTERN.fullmatch(path):
-            raise InvalidArgument(
-                f"invalid label {PATH}: {word[:300]!r} is not a path prefix. Expected prefixes such as /api, separated "
-                "by commas, with letters, digits and . _ ~ @ - between the slashes"
+            raise ValueError(
+                f"{word[:300]!r} is not a path prefix. Expected prefixes such as /api, separated by commas, with "
+                "letters, digits and . _ ~ @ - between the slashes"
             )
         if path.startswith(CHALLENGE_PATH):
-            raise InvalidArgument(f"invalid label {PATH}: {CHALLENGE_PATH} is reserved for ACME challenges")
+            raise ValueError(f"{CHALLENGE_PATH} is reserved for ACME challenges")
         paths[path] = None
     if len(paths) > PATHS_MAX:
-        raise InvalidArgument(f"invalid label {PATH}: it has {len(paths)} prefixes, and the limit is {PATHS_MAX}")
+        raise ValueError(f"it has {len(paths)} prefixes, and the limit is {PATHS_MAX}")
     return tuple(paths)

@@ -12,6 +12,7 @@ from api.types.httpproxy import HttpReport, HttpSettingsChange, InternalCa
 from cli import output
 from cli.output import printable
 from cli.parser import Parser
+from cli.swarm import accesslog
 from cli.swarm.connection import connect
 from cli.swarm.status import route_lines
 
@@ -24,7 +25,12 @@ def main(words: Sequence[str]) -> str:
         parser.error("set needs at least one setting" if given.action == "set" else "settings need the action set")
     if (given.action == "renew") == (given.name is None):
         parser.error("renew needs a host name" if given.name is None else "only renew takes a host name")
+    if given.action != "logs" and (given.follow or given.tail is not None):
+        parser.error("--follow and --tail need the action logs")
     with connect(given, changes=given.action in ("set", "renew")) as client:
+        if given.action == "logs":
+            accesslog.show(client, (), follow=given.follow, tail=given.tail, as_json=given.json)
+            return ""
         if given.action == "ca":
             return client.post("/swarm/http/ca", InternalCa).certificate.rstrip()
         if given.action == "renew":
@@ -40,15 +46,15 @@ def _parser() -> Parser:
     parser = Parser(
         "http",
         "Show or configure the HTTP proxy for services with the label shoal.http.host.",
-        ["", "set --acme-directory URL --accept-terms", "renew shop.example.com", "ca >ca.pem"],
+        ["", "set --acme-directory URL --accept-terms", "renew shop.example.com", "ca >ca.pem", "logs --tail 100"],
     )
     parser.add_argument(
         "action",
         nargs="?",
         default="show",
-        choices=("show", "set", "renew", "ca"),
+        choices=("show", "set", "renew", "ca", "logs"),
         help="show routes, certificates and proxies (default); set the options below; renew a certificate now; "
-        "print the certificate of the internal CA",
+        "print the certificate of the internal CA; print the access logs of all services",
     )
     parser.add_argument("name", nargs="?", help="for renew: the host name")
     parser.add_argument("--acme-directory", metavar="URL", help="the directory of the ACME CA; '' for none")
@@ -66,7 +72,10 @@ def _parser() -> Parser:
         metavar="SUBNET",
         help="keep the X-Forwarded-* headers of these clients; repeatable; '' for none",
     )
-    parser.add_argument("--json", action="store_true", help="print the response of GET /swarm/http")
+    parser.add_argument("--access-log", choices=("on", "off"), help="whether nodes log requests; on in a new swarm")
+    parser.add_argument("-f", "--follow", action="store_true", help="for logs: keep printing new requests")
+    parser.add_argument("-n", "--tail", metavar="N", help="for logs: only the last N requests")
+    parser.add_argument("--json", action="store_true", help="print the API's response")
     parser.add_target()
     return parser
 
@@ -85,6 +94,7 @@ def _change(given: argparse.Namespace) -> HttpSettingsChange:
         acme_accept_terms=given.accept_terms,
         acme_email=given.acme_email and printable(given.acme_email),
         acme_ca_certificate=roots,
+        access_log=None if given.access_log is None else given.access_log == "on",
     )
 
 
@@ -93,6 +103,8 @@ def _lines(report: HttpReport) -> Iterator[str]:
     yield f"Nodes:    {', '.join(report.constraints) or 'all'}"
     if report.trusted_proxies:
         yield f"Trusted:  {', '.join(report.trusted_proxies)}"
+    if not report.access_log:
+        yield "Log:      off"
     if not report.acme_directory:
         yield f"ACME:     no directory; choose one with {output.program} http set --acme-directory URL --accept-terms"
     elif not report.acme_terms_accepted:

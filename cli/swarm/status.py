@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from api.client.responses import decode
-from api.types.httpproxy import CertificateReport, RouteReport
+from api.types.httpproxy import CertificateReport, NamedRouteReport, RouteReport
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from cli import output
 from cli.output import moment, printable
@@ -170,11 +170,17 @@ def _scaling(report: ServiceReport) -> Iterator[str]:
 
 def route_lines(route: RouteReport | None) -> Iterator[str]:
     if route is not None:
-        yield f"{', '.join(route.urls)} -> port {route.port}"
-        yield from (f"certificate of {each.host} ({route.tls}): {_certificate(each)}" for each in route.certificates)
+        yield _route(route)
+        yield from (f"route {each.name}: {_route(each)}" for each in route.named_routes)
+        for each in route.certificates:
+            yield f"certificate of {each.host} ({each.tls or route.tls}): {_certificate(each)}"
         yield f"{route.requests} requests, {route.errors} with status 5xx"
         if route.unavailable:
             yield f"requests get a 503: {route.unavailable}"
+
+
+def _route(route: RouteReport | NamedRouteReport) -> str:
+    return f"{', '.join(route.urls)} -> port {route.port}" + (f" ({', '.join(route.options)})" if route.options else "")
 
 
 def _certificate(certificate: CertificateReport) -> str:

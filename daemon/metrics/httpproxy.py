@@ -34,7 +34,7 @@ def _routes(view: View) -> Iterator[Metric]:
     )
     hosts: set[str] = set()
     for service in view.all(Service):
-        if (labels := httplabels.of(service.spec.labels)) is not None:
+        for labels in httplabels.routes(service.spec.labels):
             hosts.update(labels.hosts if labels.tls != httplabels.OFF else ())
             for host, path in ((host, path) for host in labels.hosts for path in labels.paths):
                 routes.add_metric([service.spec.name, host, path.rstrip("/") or "/", labels.tls], 1)

@@ -12,7 +12,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotFound
-from api.rpc.swarm_methods import MANAGER
 from api.server.authorization import AuthzMiddleware
 from api.server.http import Route, flag
 from api.types.exec import ExecResponse
@@ -21,13 +20,12 @@ from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLoo
 from daemon.swarmwide.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
 from daemon.swarmwide.forward import forward
 from daemon.swarmwide.listing import list_all
-from daemon.swarmwide.nodes import Nodes, name_of
+from daemon.swarmwide.nodes import Nodes, is_manager, name_of
 from daemon.swarmwide.server import ContainerServer, match
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
-    from worker.peers.stream import PeerStream
 
 EXECS_MAX: Final = 4096
 
@@ -45,12 +43,7 @@ class SwarmWideApi:
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
-
-        def is_manager(stream: PeerStream) -> bool:
-            """A demoted manager's certificate stays valid, so the present list of managers counts too."""
-            return stream.peer.role == MANAGER and stream.peer.node_id in dict(member.remote_managers())
-
-        server = ContainerServer(self._containers, self._authz, is_manager)
+        server = ContainerServer(self._containers, self._authz, partial(is_manager, member))
         member.peers.serve(LOOKUP_SERVICE, server.handle_lookup)
         member.peers.serve(API_SERVICE, server.handle_api)
         self._member = member

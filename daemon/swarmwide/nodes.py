@@ -10,11 +10,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from api.errors import ShoalError, Unavailable
+from api.rpc.swarm_methods import MANAGER
 from api.types.objects import Node, NodeState, Task
 from api.types.remotecontainers import LOOKUP_SERVICE, ContainerLookup, ContainerMatch
 from manager.spec.peers import address_of, has_peer_channel
 
 if TYPE_CHECKING:
+    from daemon.swarm.node import SwarmMember
     from manager.store.view import View
     from worker.distribution.link import Peers
     from worker.peers.stream import PeerStream
@@ -31,13 +33,18 @@ def name_of(node: Node) -> str:
     return (node.description.hostname if node.description is not None else "") or node.id
 
 
+def is_manager(member: SwarmMember, stream: PeerStream) -> bool:
+    """A demoted manager's certificate stays valid, so the present list of managers counts too."""
+    return stream.peer.role == MANAGER and stream.peer.node_id in dict(member.remote_managers())
+
+
 class Nodes:
     """For one request. It reads this manager's own store, so it needs no leader."""
 
     def __init__(self, view: View, own_id: str, peers: Peers, logged: set[str]) -> None:
         """`logged`: the nodes whose failure is in the log already."""
         self.view = view
-        self._own_id = own_id
+        self.own_id = own_id
         self._peers = peers
         self._logged = logged
         self.failures: dict[str, str] = {}
@@ -45,8 +52,8 @@ class Nodes:
 
     @property
     def own_name(self) -> str:
-        node = self.view.get(Node, self._own_id)
-        return name_of(node) if node is not None else self._own_id
+        node = self.view.get(Node, self.own_id)
+        return name_of(node) if node is not None else self.own_id
 
     def of_task(self, ref: str) -> Node | None:
         """The other node that has a task's container of this name or ID."""
@@ -56,7 +63,7 @@ class Nodes:
         else:
             tasks = self.view.all(Task) if _CONTAINER_ID.fullmatch(ref) else []
             tasks = [task for task in tasks if task.status.container_id.startswith(ref)]
-        return self.view.get(Node, tasks[0].node_id) if len(tasks) == 1 and tasks[0].node_id != self._own_id else None
+        return self.view.get(Node, tasks[0].node_id) if len(tasks) == 1 and tasks[0].node_id != self.own_id else None
 
     @asynccontextmanager
     async def connect(self, node: Node, service: str) -> AsyncIterator[PeerStream]:
@@ -66,7 +73,7 @@ class Nodes:
         if not has_peer_channel(node):
             raise Unavailable("it runs an older release")
         async with AsyncExitStack() as stack:
-            yield await _within(WAIT_S, stack.enter_async_context(self._peers.connect(address_of(node), service)))
+            yield await within(WAIT_S, stack.enter_async_context(self._peers.connect(address_of(node), service)))
 
     async def ask_all(self, ask: Callable[[Node], Awaitable[T]], limit_s: float = WAIT_S) -> list[tuple[Node, T]]:
         """The responses of all other nodes that answer in time."""
@@ -74,7 +81,7 @@ class Nodes:
 
         async def one(node: Node) -> None:
             try:
-                found.append((node, await _within(limit_s, ask(node))))
+                found.append((node, await within(limit_s, ask(node))))
             except ShoalError as error:
                 text = self.failures[node.id] = f"containers of node {name_of(node)} are missing: {error.message}"
                 if node.id not in self._logged:
@@ -85,7 +92,7 @@ class Nodes:
 
         async with asyncio.TaskGroup() as group:
             for node in self.view.all(Node):
-                if node.id != self._own_id:
+                if node.id != self.own_id:
                     group.create_task(one(node), name="ask-node")
         return sorted(found, key=lambda each: name_of(each[0]))
 
@@ -98,7 +105,7 @@ class Nodes:
         return [(node, found) for node, found in await self.ask_all(ask) if found.found]
 
 
-async def _within(limit_s: float, work: Awaitable[T]) -> T:
+async def within(limit_s: float, work: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(limit_s):
             return await work

@@ -13,7 +13,7 @@ import msgspec
 
 from api.errors import NotSupported, ShoalError
 from api.types.httpproxy import HttpReport, HttpSettingsChange
-from api.types.levels import Need, need
+from api.types.levels import HTTP_OPTIONS_LEVEL, Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
@@ -341,6 +341,8 @@ class Control:
         return await self._overview_watch.http_report()
 
     async def update_http_settings(self, change: HttpSettingsChange) -> None:
+        if change.access_log is not None:
+            self._check_level(Need(HTTP_OPTIONS_LEVEL, "the setting for access logs"))
         await self._execute_http(ops.UpdateHttpSettings(change=change))
 
     async def renew_http_certificate(self, host: str) -> None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.types.levels import HTTP_PROXY_LEVEL, PEERS_LEVEL, Need, need
+from api.types.levels import HTTP_OPTIONS_LEVEL, HTTP_PROXY_LEVEL, PEERS_LEVEL, Need, need
 from api.types.objects import Node, Service, SwarmNetwork, Wire
 from manager.controlapi.lookup import hostname
+from manager.httpproxy.routes import config_of
 from manager.labels.validate import needed as needed_by_labels
 from manager.store.tables import TABLES
 from manager.store.view import View
@@ -49,5 +50,7 @@ def kept(view: View) -> Need:
     found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
     if any(service.spec.task_template.pinned_image is not None for service in view.all(Service)):
         found.append(Need(PEERS_LEVEL, "services whose image is in no registry"))
+    if not config_of(view).listeners.access_log:
+        found.append(Need(HTTP_OPTIONS_LEVEL, "the setting for access logs"))
     found += [need(network.spec) for network in view.all(SwarmNetwork)]
     return max(found, default=Need(), key=lambda each: each.level)

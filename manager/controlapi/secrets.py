@@ -22,7 +22,7 @@ from api.wire import templates
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
-from manager.httpproxy.checks import secret_users
+from manager.httpproxy.checks import services_using
 from manager.labels.canary import specs_in_use
 from manager.labels.volumesets import backup_secret
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
@@ -91,8 +91,8 @@ class DependencyMutations:
                 if any(dependency.id in used_by(spec) for spec in specs_in_use(service))
                 or (operation.kind, dependency.spec.name) == ("secret", backup_secret(batch.view, service))
             ]
-            if operation.kind == "secret":
-                users += [name for name in secret_users(batch.view, dependency.spec.name) if name not in users]
+            routed = services_using(batch.view, operation.kind, dependency.spec.name)
+            users += [name for name in routed if name not in users]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(

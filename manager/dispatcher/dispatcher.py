@@ -66,7 +66,9 @@ CHECK_S = 0.5
 """How often heartbeats are judged."""
 
 
-NETWORK_TABLES = frozenset({"tasks", "services", "networks", "nodes", "guests", "http_config", "http_certificates"})
+NETWORK_TABLES = frozenset(
+    {"tasks", "services", "networks", "nodes", "guests", "http_config", "http_certificates", "secrets", "configs"}
+)
 """The sources of a node's networks."""
 SWARM_TABLES = frozenset({"nodes", "clusters"})
 """The sources of all nodes' knowledge about the swarm."""

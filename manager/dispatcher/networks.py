@@ -103,6 +103,8 @@ class NetworkState:
             return {entry.id for entry in self._services.values() if entry.http is not None}
         if change.table == "http_certificates":
             return {entry.id for entry in self._services.values() if entry.http and change.id in entry.http.hosts}
+        if change.table in ("secrets", "configs"):
+            return {entry.id for entry in self._services.values() if entry.http and entry.http.routes}
         if change.table == "tasks":
             old, new = change.old, change.new
             if not any(task is not None and task.networks for task in (old, new)):

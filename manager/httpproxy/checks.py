@@ -6,13 +6,14 @@ from collections.abc import Iterator
 
 from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import HttpConfig
-from api.types.levels import HTTP_PRIORITY_LEVEL
+from api.types.levels import HTTP_OPTIONS_LEVEL, HTTP_PRIORITY_LEVEL
 from api.types.objects import Node, Service
+from api.types.secret import Kind
 from api.types.swarm import PortConfig, ServiceSpec
-from api.wire import httplabels
+from api.wire import httplabels, httppolicy
 from api.wire.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
-from manager.httpproxy import x509
-from manager.httpproxy.routes import config_of, listeners_of, routed_services
+from manager.httpproxy import dnssettings, x509
+from manager.httpproxy.routes import config_of, listeners_of, page_of, routed_services, users_of
 from manager.store.view import View
 
 _OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-port and --https-port"
@@ -20,24 +21,34 @@ _OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-por
 
 def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> None:
     """For a new spec; `service_id` is empty for a new service. Raises Conflict, InvalidArgument."""
-    labels, config = httplabels.of(spec.labels), config_of(view)
+    routes, config = httplabels.routes(spec.labels), config_of(view)
     taken = next(_proxy_ports(config, spec), None)
-    if labels is None and taken is None:
+    if not routes and taken is None:
         return
     others = [(service, theirs) for service, theirs in routed_services(view) if service.id != service_id]
-    if taken is not None and (labels is not None or others):
-        user = spec.name if labels is not None else others[0][0].spec.name
+    if taken is not None and (routes or others):
+        user = spec.name if routes else others[0][0].spec.name
         raise InvalidArgument(
             f"port '{taken.published_port}' is already in use by the HTTP proxy, for service '{user}'. "
             f"Publish another port, or {_OTHER_PORTS}"
         )
-    if labels is None:
+    if not routes:
         return
     check_ports(view, config, except_service=service_id)
-    for service, theirs in others:
-        _check_overlap(view, labels, theirs, service)
-    if labels.secret:
-        _check_secret(view, labels, view.get(Service, service_id), now)
+    before = view.get(Service, service_id)
+    for labels in routes:
+        for service, theirs in others:
+            _check_overlap(view, labels, theirs, service)
+        if labels.secret:
+            _check_secret(view, labels, before, now)
+        _check_references(view, labels)
+    # An older proxy that is cut off from the managers would keep serving the route without its protection.
+    unchanged = before is not None and httplabels.routes(before.spec.labels) == routes
+    if httplabels.needs_options(routes) and not unchanged and (old := _older_proxies(view, HTTP_OPTIONS_LEVEL)):
+        raise Conflict(
+            f"the proxy on {', '.join(old)} cannot serve a route with options, or several routes of a service. "
+            "Upgrade shoald there, or exclude the node with shoal http set --constraint"
+        )
 
 
 def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> None:
@@ -51,9 +62,13 @@ def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> 
             )
 
 
-def secret_users(view: View, name: str) -> list[str]:
-    """The names of the services whose certificate is in this secret."""
-    return [service.spec.name for service, labels in routed_services(view) if labels.secret.lower() == name.lower()]
+def services_using(view: View, kind: Kind, name: str) -> list[str]:
+    """The names of the services with a route that needs this secret or config."""
+
+    def uses(labels: HttpLabels) -> bool:
+        return name.lower() in map(str.lower, labels.secrets if kind == "secret" else [labels.policy.page_config])
+
+    return list(dict.fromkeys(service.spec.name for service, labels in routed_services(view) if uses(labels)))
 
 
 def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None = None) -> Iterator[PortConfig]:
@@ -74,7 +89,7 @@ def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Se
         in_use = f"route {host}{path.rstrip('/')} is already in use by service '{other.spec.name}'"
         if labels.priority == theirs.priority:
             raise Conflict(f"{in_use}. Choose another {HOST} or {PATH}, or take it over with a higher {PRIORITY}")
-        if old := _older_proxies(view):
+        if old := _older_proxies(view, HTTP_PRIORITY_LEVEL):
             raise Conflict(f"{in_use}, and the proxy on {', '.join(old)} ignores {PRIORITY}. Upgrade shoald there")
     if labels.tls != theirs.tls and httplabels.OFF not in (labels.tls, theirs.tls):
         raise Conflict(
@@ -83,9 +98,23 @@ def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Se
         )
 
 
-def _older_proxies(view: View) -> list[str]:
+def _older_proxies(view: View, level: int) -> list[str]:
     described = (node.description for node in view.all(Node) if listeners_of(view, node) is not None)
-    return sorted(each.hostname for each in described if each is not None and each.level < HTTP_PRIORITY_LEVEL)
+    return sorted(each.hostname for each in described if each is not None and each.level < level)
+
+
+def _check_references(view: View, labels: HttpLabels) -> None:
+    """The service for forward authentication may be created later, as in a stack."""
+    for option, read in ((httppolicy.BASIC_AUTH, users_of), (httppolicy.MAINTENANCE_PAGE, page_of)):
+        try:
+            read(view, labels)
+        except ValueError as error:
+            raise InvalidArgument(f"label {httplabels.PREFIX}{option}: {error}") from None
+    if name := httplabels.dns_secret(labels.tls):
+        try:
+            dnssettings.named(view, name)
+        except ValueError as error:
+            raise InvalidArgument(f"label {TLS}: {error}") from None
 
 
 def _check_secret(view: View, labels: HttpLabels, before: Service | None, now: int) -> None:
@@ -101,7 +130,8 @@ def _check_secret(view: View, labels: HttpLabels, before: Service | None, now: i
     except ValueError as error:
         raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {error}") from None
     specs = (before.spec, before.previous_spec) if before is not None else ()
-    if now >= bundle.not_after and not any(spec and spec.labels.get(TLS) == labels.tls for spec in specs):
+    had = {each.tls for spec in specs if spec for each in httplabels.routes(spec.labels)}
+    if now >= bundle.not_after and labels.tls not in had:
         raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {bundle.invalid_because(now)}")
     for host in labels.hosts:
         if not bundle.covers(host):

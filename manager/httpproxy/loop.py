@@ -11,11 +11,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotSupported, ShoalError
-from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.wire.httplabels import ACME, INTERNAL, SECRET
+from api.types.httpproxy import CONFIG_ID, HttpAccessControl, HttpCertificate, HttpConfig
+from api.types.levels import HTTP_OPTIONS_LEVEL
+from api.types.objects import Node
+from api.wire.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from base.clock import NS
 from manager.httpproxy import renewal, x509
-from manager.httpproxy.routes import config_of
+from manager.httpproxy.routes import config_of, routed_services
 from manager.httpproxy.settings import change_certificates, with_ca
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -68,6 +70,7 @@ class CertificateLoop:
     def _update(self, batch: Batch) -> tuple[list[Job], int]:
         """Returns the jobs that are due, and the time of the next work."""
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
+        _record_access_control(batch)
         wanted, busy = renewal.wanted(view), {host for job in self._jobs for host in job.hosts}
         try:
             if wanted:
@@ -88,11 +91,11 @@ class CertificateLoop:
             due_ns = renewal.due_at(certificate, source) if source and host not in busy else None
             if due_ns is None:
                 continue
-            if tls == ACME:
+            if is_acme(tls):
                 from_ca[host] = certificate
             if due_ns > batch.now:
                 times.append(due_ns)
-            elif tls != ACME and len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes this loop for the rest
+            elif not is_acme(tls) and len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes the loop again
                 _issue(batch, config, certificate, source)
         return _jobs(view, from_ca, config.acme.directory, batch.now), min(times)
 
@@ -108,13 +111,15 @@ class CertificateLoop:
 
     async def _talk_to_ca(self, job: Job) -> None:
         await asyncio.to_thread(importlib.import_module, "manager.httpproxy.orders")
-        from manager.httpproxy.orders import Order, check_window
+        from manager.httpproxy.orders import Order, check_window, order_by_dns
 
         config = await self._store.update(Component.MANAGER, _with_account_key)
         if renewal.source_of(self._store.view(), config, ACME) != job.directory:
             return
         if job.checked_pem:
             await check_window(self._store, config, job.hosts, job.checked_pem)
+        elif secret := dns_secret(renewal.wanted(self._store.view()).get(job.hosts[0], "")):
+            await order_by_dns(self._store, config, job.hosts, secret)
         else:
             await Order(self._store, config, job.hosts, self._nodes_have).run()
 
@@ -128,6 +133,18 @@ class CertificateLoop:
             await change_certificates(self._store, job.hosts, failed)
         except ShoalError:
             await asyncio.sleep(CHECK_S)
+
+
+def _record_access_control(batch: Batch) -> None:
+    view = batch.view
+    present = view.get(HttpAccessControl, CONFIG_ID)
+    needed = any(labels.policy.controls_access for _, labels in routed_services(view))
+    if present is not None and not needed:
+        batch.delete(present)
+    elif needed and present is None:
+        managers = (node.description for node in view.all(Node) if node.manager_status is not None)
+        if all(each is None or each.level >= HTTP_OPTIONS_LEVEL for each in managers):  # 0.1.0 accepted any label
+            batch.put(HttpAccessControl(id=CONFIG_ID))
 
 
 def _jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:

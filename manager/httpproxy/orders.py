@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
-from manager.httpproxy import renewal, x509
+from manager.httpproxy import dnssettings, lego, renewal, x509
 from manager.httpproxy.acmeclient import AcmeClient, AcmeError
 from manager.httpproxy.settings import change_certificates
 from manager.store.store import Store
@@ -103,16 +103,47 @@ class Order:
             if self._store.clock.monotonic() + progress.poll_s > deadline_s:
                 raise AcmeError("the CA is still processing the order", refused=False, retry_after_s=progress.poll_s)
             await asyncio.sleep(progress.poll_s)
+        return _checked(progress.chain_pem, key_pem, self._hosts, self._store.clock.now_ns())
+
+
+def _checked(chain_pem: bytes, key_pem: bytes, hosts: Sequence[str], now: int) -> x509.Bundle:
+    """Raises AcmeError."""
+    try:
+        bundle = x509.read_bundle(chain_pem + b"\n" + key_pem)
+    except ValueError as error:
+        raise AcmeError(f"cannot use the CA's response: {error}", refused=True) from None
+    if not all(map(bundle.covers, hosts)):
+        raise AcmeError("the CA has issued a certificate for another name", refused=True)
+    # Such a certificate would be ordered again at once, without end.
+    if renewal.renews_at(renewal.issued(HttpCertificate(id=""), "", bundle)) <= now:
+        raise AcmeError("the new certificate is due for renewal already: check the leader's clock", refused=True)
+    return bundle
+
+
+async def order_by_dns(store: Store, config: HttpConfig, hosts: Sequence[str], secret: str) -> None:
+    """Stores the certificate or the failure. lego cannot continue an order, so a new leader places another one."""
+    directory, key_pem = config.acme.directory, x509.new_key()
+
+    def failed(error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
+        order = renewal.order_of(certificate, directory) or AcmeOrder(directory=directory)
+        order = replace(order, key_pem=key_pem, url="")
+        return replace(certificate, order=renewal.failed(order, str(error), now, refused=error.refused))
+
+    # Let's Encrypt refuses a name that a wildcard in the same order covers.
+    names = [host for host in hosts if host.startswith("*") or f"*.{host.partition('.')[2]}" not in hosts]
+    try:
         try:
-            bundle = x509.read_bundle(progress.chain_pem + b"\n" + key_pem)
+            settings = dnssettings.named(store.view(), secret)
         except ValueError as error:
-            raise AcmeError(f"cannot use the CA's response: {error}", refused=True) from None
-        if not all(map(bundle.covers, self._hosts)):
-            raise AcmeError("the CA has issued a certificate for another name", refused=True)
-        # Such a certificate would be ordered again at once, without end.
-        if renewal.renews_at(renewal.issued(HttpCertificate(id=""), "", bundle)) <= self._store.clock.now_ns():
-            raise AcmeError("the new certificate is due for renewal already: check the leader's clock", refused=True)
-        return bundle
+            raise AcmeError(str(error), refused=False) from None
+        chain_pem = await lego.obtain(config, settings, x509.signing_request(names, key_pem))
+        bundle = _checked(chain_pem, key_pem, hosts, store.clock.now_ns())
+    except AcmeError as error:
+        log.warning("certificate order failed hosts=%s error=%r", ",".join(hosts), str(error))
+        await change_certificates(store, hosts, partial(failed, error))
+    else:
+        await change_certificates(store, hosts, lambda each, _: renewal.issued(each, directory, bundle))
+        log.info("certificate issued hosts=%s", ",".join(hosts))
 
 
 async def check_window(store: Store, config: HttpConfig, hosts: Sequence[str], pem: bytes) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
-from api.wire.httplabels import ACME, INTERNAL, OFF, SECRET
+from api.wire.httplabels import INTERNAL, OFF, SECRET, is_acme
 from base.clock import NS
 from manager.httpproxy.routes import routed_services
 from manager.httpproxy.x509 import Bundle
@@ -40,7 +40,7 @@ def source_of(view: View, config: HttpConfig, tls: str) -> str:
     """What `HttpCertificate.source` should be; empty while no certificate can be had."""
     if tls == INTERNAL:
         return INTERNAL
-    if tls == ACME:
+    if is_acme(tls):
         return config.acme.directory if config.acme.terms_accepted else ""
     secret = view.dependency_named("secret", tls.removeprefix(SECRET))
     return SECRET + secret.id if secret is not None else ""
@@ -92,7 +92,7 @@ def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, 
     orders = {
         host: order_of(certificate, directory) or AcmeOrder(directory=directory) for host, certificate in idle.items()
     }
-    siblings = {host: labels.hosts for _, labels in routed_services(view) for host in labels.hosts}
+    siblings = _siblings(view)
     for first in sorted((host for host in due if due[host] <= now), key=due.__getitem__):
         if first not in due:
             continue
@@ -107,6 +107,16 @@ def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, 
         for host in hosts:
             del due[host]
         yield hosts
+
+
+def _siblings(view: View) -> dict[str, list[str]]:
+    """For each host name, those of its service that have the same `shoal.http.tls`."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for service, labels in routed_services(view):
+        if labels.tls != OFF:
+            group = groups.setdefault((service.id, labels.tls), [])
+            group += [host for host in labels.hosts if host not in group]
+    return {host: group for group in groups.values() for host in group}
 
 
 def _fitting(hosts: Sequence[str]) -> list[str]:

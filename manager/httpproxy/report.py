@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -11,17 +11,19 @@ from api.types.httpproxy import (
     HttpCertificate,
     HttpConfig,
     HttpReport,
+    NamedRouteReport,
     ProxyReport,
     RouteReport,
 )
+from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from api.wire import httplabels
-from api.wire.httplabels import ACME, INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels
+from api.wire import httplabels, httppolicy
+from api.wire.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
-from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services
+from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services, users_of
 from manager.store.view import View
 
 EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
@@ -31,8 +33,10 @@ _SET_DIRECTORY: Final = "shoald http set --acme-directory URL --accept-terms"
 
 def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpReport:
     config = config_of(view)
-    services = sorted((service for service, _ in routed_services(view)), key=lambda each: each.spec.name)
-    proxies = [_proxy(node, usages.get(node.id)) for node in _proxy_nodes(view)]
+    services = sorted(
+        (service for service, labels in routed_services(view) if not labels.name), key=lambda each: each.spec.name
+    )
+    proxies = [_proxy(view, node, usages.get(node.id)) for node in _proxy_nodes(view)]
     return HttpReport(
         http_port=config.listeners.http_port,
         https_port=config.listeners.https_port,
@@ -43,14 +47,15 @@ def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpR
         acme_email=config.acme.email,
         routes=[route for service in services if (route := route_report(view, service, usages, now)) is not None],
         proxies=sorted(proxies, key=lambda each: each.node),
+        access_log=config.listeners.access_log,
     )
 
 
 def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], now: int) -> RouteReport | None:
-    labels = httplabels.of(service.spec.labels)
-    if labels is None:
+    routes = httplabels.routes(service.spec.labels)
+    if not routes:
         return None
-    config = config_of(view)
+    labels, config = routes[0], config_of(view)
     proxies = [usage.http_proxy for usage in usages.values() if usage.http_proxy is not None]
     counts = [proxy.services[service.id] for proxy in proxies if service.id in proxy.services]
     return RouteReport(
@@ -58,28 +63,68 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         urls=urls(config, labels),
         port=labels.backend.port,
         tls=labels.tls,
-        certificates=[_certificate(view, config, host, labels.tls, now) for host in labels.hosts if labels.tls != OFF],
+        certificates=[_certificate(view, config, host, each.tls, now) for host, each in _with_tls(routes).items()],
         requests=sum(each.requests for each in counts),
         errors=sum(each.errors for each in counts),
-        unavailable=_unavailable(view, service, labels, usages),
+        unavailable=_unavailable(view, service, routes, usages),
+        options=httppolicy.in_effect(labels.policy),
+        named_routes=[
+            NamedRouteReport(
+                name=each.name,
+                urls=urls(config, each),
+                port=each.backend.port,
+                options=httppolicy.in_effect(each.policy),
+            )
+            for each in routes[1:]
+        ],
     )
 
 
-def _unavailable(view: View, service: Service, labels: HttpLabels, usages: Mapping[str, NodeUsage]) -> str:
-    if not any(task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service.id)):
+def _with_tls(routes: Sequence[HttpLabels]) -> dict[str, HttpLabels]:
+    """A route for each host name that needs a certificate."""
+    return {host: labels for labels in routes if labels.tls != OFF for host in labels.hosts}
+
+
+def _unavailable(view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]) -> str:
+    if routes[0].policy.maintenance:
+        return f"the label {httplabels.PREFIX}maintenance is set"
+    if not _runs(view, service):
         return "no task is running and healthy"
-    refused = _refused(view, service, labels, usages)
-    return refused and f"{refused}; {_listen_hint(labels)}"
+    refused = _refused(view, service, routes, usages)
+    return _cannot_authenticate(view, routes) or (refused and f"{refused}; {_listen_hint(routes)}")
 
 
-def _refused(view: View, service: Service, labels: HttpLabels, usages: Mapping[str, NodeUsage]) -> str:
+def _runs(view: View, service: Service) -> bool:
+    return any(task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service.id))
+
+
+def _cannot_authenticate(view: View, routes: Sequence[HttpLabels]) -> str:
+    for labels in routes:
+        try:
+            users_of(view, labels)
+        except ValueError as error:
+            return f"{httppolicy.BASIC_AUTH}: {error}"
+        if (wanted := labels.policy.forward_auth) is not None:
+            service = view.service_named(wanted.service)
+            if service is None or httplabels.of(service.spec.labels) is None:
+                return f"{httppolicy.FORWARD_AUTH}: there is no service {wanted.service} with a route"
+            if not _runs(view, service):
+                return f"{httppolicy.FORWARD_AUTH}: no task of {wanted.service} is running and healthy"
+    return ""
+
+
+def _refused(view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]) -> str:
     ids = (key for key, usage in usages.items() if usage.http_proxy and service.id in usage.http_proxy.unreachable)
     names = sorted(_name(node) for key in ids if (node := view.get(Node, key)) and node.status.state is NodeState.READY)
-    return f"no task accepts connections to port {labels.backend.port} from {', '.join(names)}" if names else ""
+    return f"no task accepts connections to port {_ports(routes)} from {', '.join(names)}" if names else ""
 
 
-def _listen_hint(labels: HttpLabels) -> str:
-    return f"check the label {PORT}, and that the program listens on 0.0.0.0:{labels.backend.port}"
+def _listen_hint(routes: Sequence[HttpLabels]) -> str:
+    return f"check the label {PORT}, and that the program listens on 0.0.0.0:{_ports(routes)}"
+
+
+def _ports(routes: Sequence[HttpLabels]) -> str:
+    return " or ".join(dict.fromkeys(str(labels.backend.port) for labels in routes))
 
 
 def _name(node: Node) -> str:
@@ -87,12 +132,8 @@ def _name(node: Node) -> str:
 
 
 def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
-    listeners = config.listeners
-    scheme, port, usual = (
-        ("http", listeners.http_port, 80) if labels.tls == OFF else ("https", listeners.https_port, 443)
-    )
-    suffix = "" if port == usual else f":{port}"
-    return [f"{scheme}://{host}{suffix}{path.rstrip('/')}" for host in labels.hosts for path in labels.paths]
+    origins = (config.listeners.origin(host, tls=labels.tls != OFF) for host in labels.hosts)
+    return [origin + path.rstrip("/") for origin in origins for path in labels.paths]
 
 
 def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) -> CertificateReport:
@@ -100,7 +141,7 @@ def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) 
     source = renewal.source_of(view, config, tls)
     order = renewal.order_of(certificate, source)
     error = order.error if order is not None else ""
-    if not source and tls == ACME:
+    if not source and is_acme(tls):
         error = "the CA's terms of service are not accepted" if config.acme.directory else "no ACME directory is set"
     elif tls.startswith(SECRET) and not source:
         error = f"secret {tls.removeprefix(SECRET)} does not exist"
@@ -112,6 +153,7 @@ def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) 
         renews_at=_time(renewal.renews_at(certificate) if renews else 0),
         error=error,
         retry_at=_time(max(order.retry_at, order.retry_after) if order is not None else 0),
+        tls=tls,
     )
 
 
@@ -124,13 +166,21 @@ def _proxy_nodes(view: View) -> list[Node]:
     return [node for node in view.all(Node) if is_selected(config, node)] if any(routed_services(view)) else []
 
 
-def _proxy(node: Node, usage: NodeUsage | None) -> ProxyReport:
+def _proxy(view: View, node: Node, usage: NodeUsage | None) -> ProxyReport:
     name = _name(node)
     if node.description is not None and not is_supported(node):
         return ProxyReport(node=name, state="failed", error="its release has no HTTP proxy. Upgrade shoald there")
+    if node.description is not None and node.description.level < HTTP_OPTIONS_LEVEL and (names := _with_options(view)):
+        error = f"its release does not serve the routes of {', '.join(names[:5])}. Upgrade shoald there"
+        return ProxyReport(node=name, state="failed", error=error)
     if usage is None or usage.http_proxy is None or node.status.state is not NodeState.READY:
         return ProxyReport(node=name, state="unknown", error="")
     return ProxyReport(node=name, state="failed" if usage.http_proxy.error else "running", error=usage.http_proxy.error)
+
+
+def _with_options(view: View) -> list[str]:
+    specs = (service.spec for service in view.all(Service))
+    return sorted(spec.name for spec in specs if httplabels.needs_options(httplabels.routes(spec.labels)))
 
 
 # --- problems ---------------------------------------------------------------------------------------------------------
@@ -146,28 +196,27 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
             hint="change a node's labels, or the constraints with shoald http set --constraint",
         )
     for node in nodes:
-        proxy = _proxy(node, usages.get(node.id))
+        proxy = _proxy(view, node, usages.get(node.id))
         if proxy.error:
             what = f"The HTTP proxy on {proxy.node} has failed"
             yield Problem(about="http", kind="node", id=node.id, name=proxy.node, what=what, why=proxy.error)
     unreachable = {key for usage in usages.values() if usage.http_proxy for key in usage.http_proxy.unreachable}
     for service in view.all(Service):
-        name, labels = service.spec.name, httplabels.of(service.spec.labels)
+        name, routes = service.spec.name, httplabels.routes(service.spec.labels)
         problem = partial(Problem, about="http", kind="service", id=service.id, name=name)
         if httplabels.is_misplaced(service.spec):
             why = f"{httplabels.HOST} is a label of its containers"
             yield problem(what=f"{name} has no route", why=why, hint=httplabels.WHERE_LABELS_BELONG)
-        elif labels and service.id in unreachable and (why := _refused(view, service, labels, usages)):
-            yield problem(what=f"Requests for {name} get a 503", why=why, hint=_listen_hint(labels))
+        elif why := _cannot_authenticate(view, routes):
+            yield problem(what=f"Requests for {name} get a 503", why=why)
+        elif routes and service.id in unreachable and (why := _refused(view, service, routes, usages)):
+            yield problem(what=f"Requests for {name} get a 503", why=why, hint=_listen_hint(routes))
 
 
 def service_problems(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A site without a valid certificate is `http`. One whose certificate still works is `certificates`."""
-    labels = httplabels.of(service.spec.labels)
-    if labels is None or labels.tls == OFF:
-        return
     config, name = config_of(view), service.spec.name
-    for host in labels.hosts:
+    for host, labels in _with_tls(httplabels.routes(service.spec.labels)).items():
         report = _certificate(view, config, host, labels.tls, now)
         stored = view.get(HttpCertificate, host)
         expires_soon = labels.secret and stored is not None and stored.not_after - now < EXPIRY_WARNING_NS
@@ -190,7 +239,9 @@ def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
         return "the leader renews it: check that the swarm has one"
     if not config.acme.terms_accepted:
         return f"choose a CA with {_SET_DIRECTORY}, or set the label {TLS}={INTERNAL}"
-    if not error.startswith(f"cannot reach {config.acme.directory}"):
+    if secret := dns_secret(labels.tls):
+        fix = f"every manager needs lego, and must reach the CA and the DNS provider of secret {secret}"
+    elif not error.startswith(f"cannot reach {config.acme.directory}"):
         fix = f"the CA must reach a node at http://{host}"
     elif "certificate verify failed" in error:
         fix = "for a private CA, give the root certificate of its server with shoald http set --acme-ca-file FILE"

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from api.types.httpproxy import CONFIG_ID, HostCertificate, HttpCertificate, HttpConfig, HttpListeners, HttpRoute
+from msgspec.structs import replace
+
+from api.types.httpproxy import (
+    CONFIG_ID,
+    HostCertificate,
+    HttpCertificate,
+    HttpConfig,
+    HttpListeners,
+    HttpRoute,
+    HttpUsers,
+)
 from api.types.levels import HTTP_PROXY_LEVEL
 from api.types.objects import Node, Service, Task
-from api.wire import constraints, httplabels
+from api.wire import constraints, httplabels, httppolicy
 from api.wire.httplabels import HttpLabels
 from manager.store.view import View
 
@@ -19,8 +30,9 @@ def config_of(view: View) -> HttpConfig:
 
 
 def routed_services(view: View) -> Iterator[tuple[Service, HttpLabels]]:
+    """A service appears once for each of its routes."""
     for service in view.all(Service):
-        if (labels := httplabels.of(service.spec.labels)) is not None:
+        for labels in httplabels.routes(service.spec.labels):
             yield service, labels
 
 
@@ -40,22 +52,74 @@ def listeners_of(view: View, node: Node) -> HttpListeners | None:
 
 
 def route_of(view: View, service: Service, tasks: Iterable[Task]) -> HttpRoute | None:
-    labels = httplabels.of(service.spec.labels)
-    if labels is None:
+    found = httplabels.routes(service.spec.labels)
+    if not found:
         return None
-    stored = [view.get(HttpCertificate, host) for host in labels.hosts] if labels.tls != httplabels.OFF else []
-    own = {task.id: found.backend for task in tasks if (found := httplabels.of(task.labels)) is not None}
+    own = {task.id: httplabels.routes(task.labels) for task in tasks}
+    hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
+    stored = (view.get(HttpCertificate, host) for host in hosts)
+    certificates = [_for_nodes(each) for each in stored if each is not None and each.pem]
+    routes = [_route(view, labels, found[0], own) for labels in found]
+    if not httplabels.needs_options(found):
+        return replace(routes[0], certificates=certificates)
+    return HttpRoute(
+        hosts=list(dict.fromkeys(host for labels in found for host in labels.hosts)),
+        paths=[],
+        backend=found[0].backend,
+        certificates=certificates,
+        acme_thumbprint=max(route.acme_thumbprint for route in routes),
+        routes=routes,
+    )
+
+
+def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, Sequence[HttpLabels]]) -> HttpRoute:
+    """`own`: the routes with which each task was created."""
+    backends = {task_id: httplabels.backend_in(each, labels, main) for task_id, each in own.items()}
+    users, page = None, b""
+    with contextlib.suppress(ValueError):  # the route then responds with 503, and the status says why
+        users = users_of(view, labels)
+    with contextlib.suppress(ValueError):
+        page = page_of(view, labels)
     return HttpRoute(
         hosts=list(labels.hosts),
         paths=list(labels.paths),
         backend=labels.backend,
-        outdated_backends={task_id: backend for task_id, backend in own.items() if backend != labels.backend},
+        outdated_backends={task_id: backend for task_id, backend in backends.items() if backend != labels.backend},
         tls=labels.tls != httplabels.OFF,
         sticky=labels.sticky,
         priority=labels.priority,
-        certificates=[_for_nodes(each) for each in stored if each is not None and each.pem],
         acme_thumbprint=config_of(view).acme_thumbprint if labels.tls == httplabels.ACME else "",
+        log=labels.log,
+        name=labels.name,
+        policy=labels.policy if labels.policy != httplabels.NO_POLICY else None,
+        users=users,
+        page=page,
     )
+
+
+def users_of(view: View, labels: HttpLabels) -> HttpUsers | None:
+    """None without basic authentication. Raises ValueError."""
+    if not (name := labels.policy.users_secret):
+        return None
+    secret = view.dependency_named("secret", name)
+    if secret is None:
+        raise ValueError(f"secret {name!r} not found. Create it with: htpasswd -nB USER | docker secret create NAME -")
+    try:
+        return HttpUsers(id=secret.id, lines=httppolicy.read_users(secret.spec.data))
+    except ValueError as error:
+        raise ValueError(f"cannot use secret {name}: {error}") from None
+
+
+def page_of(view: View, labels: HttpLabels) -> bytes:
+    """Empty without a maintenance page. Raises ValueError."""
+    if not (name := labels.policy.page_config):
+        return b""
+    config = view.dependency_named("config", name)
+    if config is None:
+        raise ValueError(f"config {name!r} not found. Create it with: docker config create NAME page.html")
+    if len(config.spec.data) > httppolicy.PAGE_BYTES_MAX:
+        raise ValueError(f"cannot use config {name}: the limit is {httppolicy.PAGE_BYTES_MAX} bytes")
+    return config.spec.data
 
 
 def _for_nodes(certificate: HttpCertificate) -> HostCertificate:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from ipaddress import ip_network
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
@@ -12,7 +11,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.httpproxy import AcmeSettings, HttpCertificate, HttpConfig, HttpListeners, HttpSettingsChange
-from api.wire import constraints
+from api.wire import constraints, httppolicy
 from api.wire.httplabels import SECRET, TLS
 from base.clock import timestamp
 from manager import operations as ops
@@ -139,16 +138,15 @@ def _listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListen
     subnets = [_subnet(text) for text in _or(change.trusted_proxies, present.trusted_proxies)]
     if len(subnets) > SUBNETS_MAX:
         raise InvalidArgument(f"{len(subnets)} trusted proxies are too many: the limit is {SUBNETS_MAX} subnets")
-    return HttpListeners(http_port=http_port, https_port=https_port, trusted_proxies=subnets)
+    access_log = _or(change.access_log, present.access_log)
+    return HttpListeners(http_port=http_port, https_port=https_port, trusted_proxies=subnets, access_log=access_log)
 
 
 def _subnet(text: str) -> str:
     try:
-        if "%" not in text:
-            return str(ip_network(text, strict=False))
-    except ValueError:
-        pass
-    raise InvalidArgument(f"invalid trusted proxy {text!r}: expected an address or a subnet (example: 10.0.0.0/24)")
+        return httppolicy.subnet(text)
+    except ValueError as error:
+        raise InvalidArgument(f"invalid trusted proxy {text!r}: {error}") from None
 
 
 def _acme(present: AcmeSettings, change: HttpSettingsChange) -> AcmeSettings:

@@ -60,16 +60,13 @@ def specs_in_use(service: Service) -> list[ServiceSpec]:
 
 def as_promoted(service: Service) -> Service:
     """The service as its tasks outside the canary see it: with the promoted template, `shoal.run.*` options and
-    HTTP port."""
+    HTTP ports."""
     status = service.canary
     if status is None or status.promoted_spec is None:
         return service
     labels = {name: value for name, value in service.spec.labels.items() if not name.startswith(runoptions.PREFIX)}
     labels |= {name: value for name, value in status.promoted_spec.labels.items() if name.startswith(runoptions.PREFIX)}
-    promoted_route = httplabels.of(status.promoted_spec.labels)
-    if promoted_route is not None and httplabels.HOST in labels:
-        labels[httplabels.PORT] = str(promoted_route.backend.port)
-        labels[httplabels.PROTOCOL] = "h2c" if promoted_route.backend.h2c else "http"
+    labels = httplabels.with_backends(labels, status.promoted_spec.labels)
     spec = replace(service.spec, task_template=status.promoted_spec.task_template, labels=labels)
     return replace(service, spec=spec, spec_version=status.promoted_version)
 

@@ -37,7 +37,7 @@ SET_BY_SHOAL: Final = frozenset(
     }
 )
 """The labels that Shoal itself gives to other objects."""
-_FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX)
+_FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX, *httplabels.FAMILIES)
 """Their own checks refuse unknown names."""
 _ALIASES: Final = ((cron.ZONE, cron.TIMEZONE), (volumelabels.TIMEZONE, volumelabels.ZONE))
 WARNINGS_MAX: Final = 10

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from api.types.lease import EXCLUSIVE
-from api.types.levels import IDENTITY_LEVEL, Need
+from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, Need
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, publishing, runoptions
 from manager.autoscaler import decide as autoscaling
@@ -55,7 +55,6 @@ SERVICE_LABELS: Final = (
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
     ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
     ServiceLabel(httplabels.PREFIX, httplabels.check, level=3),
-    ServiceLabel(httplabels.PRIORITY, lambda spec: None, level=4),  # checked with the labels above
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
 )
 
@@ -75,6 +74,8 @@ def needed(labels: Mapping[str, str]) -> Need:
         found.append(Need(3, f"label {dependson.AFTER} with :{dependson.COMPLETED}"))
     if runoptions.cdi_devices(labels):
         found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
+    if later := httplabels.later_label(labels):
+        found.append(Need(HTTP_OPTIONS_LEVEL, f"label {later}"))
     if volumelabels.moves(labels):
         found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
     if cron.is_interval(labels.get(cron.SCHEDULE, "")):

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
@@ -24,6 +24,7 @@ StoreObject: TypeAlias = (
     | Attachment
     | HttpConfig
     | HttpCertificate
+    | HttpAccessControl
     | VolumeSet
     | StackLock
     | StackRevision
@@ -76,6 +77,7 @@ CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name, le
 ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id}, level=1)
 HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
 HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
+HTTP_ACCESS_CONTROL: Final = Table("http_access_control", HttpAccessControl, level=4)
 VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
 STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
@@ -93,6 +95,7 @@ TABLES: Final = {
         ATTACHMENTS,
         HTTP_CONFIG,
         HTTP_CERTIFICATES,
+        HTTP_ACCESS_CONTROL,
         VOLUME_SETS,
         STACK_LOCKS,
         STACK_REVISIONS,

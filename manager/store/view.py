@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
-from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
 from api.types.stacks import StackLock, StackRevision
@@ -25,6 +25,7 @@ T = TypeVar(
     Attachment,
     HttpConfig,
     HttpCertificate,
+    HttpAccessControl,
     VolumeSet,
     StackLock,
     StackRevision,

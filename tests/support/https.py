@@ -50,19 +50,21 @@ def connect(address: str, port: int, host: str, roots: str, timeout_s: float = 1
     return connection
 
 
-def send(connection: HTTPConnection, path: str = "/", method: str = "GET") -> Response:
+def send(connection: HTTPConnection, path: str = "/", method: str = "GET", **headers: str) -> Response:
     certificate = connection.sock.getpeercert(True) if isinstance(connection.sock, ssl.SSLSocket) else b""
-    connection.request(method, path)
+    connection.request(method, path, headers=headers)
     with connection.getresponse() as response:
         return Response(response.status, response.read().decode(), response.getheader("Location", ""), certificate)
 
 
-def get(lab: Lab, node: str, host: str, roots: str = "", *, port: int = 0, path: str = "/") -> Response | None:
+def get(
+    lab: Lab, node: str, host: str, roots: str = "", *, port: int = 0, path: str = "/", **headers: str
+) -> Response | None:
     """None if the connection or the handshake fails."""
 
     def work() -> Response:
         with contextlib.closing(connect(lab.host(node).address, port or (443 if roots else 80), host, roots)) as each:
-            return send(each, path)
+            return send(each, path, **headers)
 
     try:
         return outside(lab, work)
@@ -126,6 +128,24 @@ def no_failed_request(lab: Lab, nodes: Sequence[str], host: str, roots: str) -> 
     assert set(results) == {200}, [each for each in results if each != 200][:20]
 
 
+def write_pebble_files(directory: Path, host: str, lifetime_s: int) -> bytes:
+    """Its `config.json`, for port 14000 of `host`. Returns the root of its server, which is also in `ca.pem`."""
+    ca, key = x509.new_ca("pebble", time.time_ns())
+    (directory / "ca.pem").write_bytes(ca)
+    (directory / "server.pem").write_bytes(x509.issue(host, ca, key, time.time_ns()).pem)
+    settings = {
+        "listenAddress": ":14000",
+        "managementListenAddress": ":15000",
+        "certificate": str(directory / "server.pem"),
+        "privateKey": str(directory / "server.pem"),
+        "httpPort": 80,
+        "tlsPort": 443,
+        "certificateValidityPeriod": lifetime_s,
+    }
+    (directory / "config.json").write_text(json.dumps({"pebble": settings}))
+    return ca
+
+
 class Pebble:
     """Let's Encrypt's ACME server for tests, on `OUTSIDE`. Each start creates new roots and forgets all accounts."""
 
@@ -134,19 +154,7 @@ class Pebble:
         self._lab = lab
         self._directory = directory
         self._process: subprocess.Popen[bytes] | None = None
-        self._ca, key = x509.new_ca("pebble", time.time_ns())
-        (directory / "ca.pem").write_bytes(self._ca)
-        (directory / "server.pem").write_bytes(x509.issue(OUTSIDE, self._ca, key, time.time_ns()).pem)
-        settings = {
-            "listenAddress": ":14000",
-            "managementListenAddress": ":15000",
-            "certificate": str(directory / "server.pem"),
-            "privateKey": str(directory / "server.pem"),
-            "httpPort": 80,
-            "tlsPort": 443,
-            "certificateValidityPeriod": lifetime_s,
-        }
-        (directory / "config.json").write_text(json.dumps({"pebble": settings}))
+        self._ca = write_pebble_files(directory, OUTSIDE, lifetime_s)
         self.settings = (
             "--acme-directory",
             f"https://{OUTSIDE}:14000/dir",

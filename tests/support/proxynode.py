@@ -19,8 +19,10 @@ from aiohttp import web
 
 from api.types.dataplane import OverlayService, OverlayTask
 from api.types.httpproxy import HostCertificate, HttpBackend, HttpListeners, HttpRoute
+from lab.paths import TOOLS
 from manager.httpproxy import x509
 from worker.engine.networks.httpproxy import config, supervisor
+from worker.engine.networks.httpproxy.logfiles import LogFiles
 from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.syscalls import netns
@@ -42,7 +44,7 @@ def service(name: str, host: str, *tasks: int, idle: tuple[int, ...] = (), **rou
         id=name,
         name=name,
         tasks=[
-            OverlayTask(id=f"task{n}", name="", address=f"127.0.0.{n}", node="", serving=n in tasks)
+            OverlayTask(id=f"task{n}", name=f"{name}.{n}", address=f"127.0.0.{n}", node="", serving=n in tasks)
             for n in (*tasks, *idle)
         ],
         http=HttpRoute(hosts=[host], **defaults | route),
@@ -54,7 +56,8 @@ class Node:
 
     def __init__(self, directory: Path, session: aiohttp.ClientSession) -> None:
         self.directory = directory
-        self.proxy = HttpProxy(directory)
+        self.access_log = LogFiles(directory.parent / "access-log")
+        self.proxy = HttpProxy(directory, self.access_log)
         self.session = session
         self.release = asyncio.Event()
         self.peers: set[object] = set()
@@ -96,6 +99,29 @@ class Node:
     async def status(self, url: str, *options: str) -> int:
         return int((await self.curl(url, *options)).rpartition(" ")[2])
 
+    async def chromium(self, url: str) -> str:
+        """The document, once it is idle."""
+        browser = await asyncio.create_subprocess_exec(
+            TOOLS / "chromium/chromium",
+            *("--no-sandbox", "--no-zygote", "--disable-gpu", "--ignore-certificate-errors", "--no-proxy-server"),
+            *("--host-resolver-rules=MAP shop.test 127.0.0.1", f"--user-data-dir={self.directory.parent / 'profile'}"),
+            *("--virtual-time-budget=20000", "--dump-dom", url),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.DEVNULL,
+        )
+        return (await browser.communicate())[0].decode()
+
+    @contextlib.asynccontextmanager
+    async def serving(self, task: int, handler: Any, port: int = PORT) -> AsyncIterator[None]:
+        """Runs another program as a task."""
+        server = web.ServerRunner(web.Server(handler), shutdown_timeout=0.1)
+        await server.setup()
+        try:
+            await web.TCPSite(server, f"127.0.0.{task}", port).start()
+            yield
+        finally:
+            await server.cleanup()
+
     async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
         self.peers.add(request.transport.get_extra_info("peername"))
         self.received.append(f"{request.method} {request.raw_path}")
@@ -104,6 +130,9 @@ class Node:
             request.transport.close() if "reset" not in request.query else request.transport.abort()
         if request.path == "/page":
             return web.Response(text=request.query["html"], content_type="text/html")
+        if request.path == "/text":
+            text = "z" * int(request.query["size"])
+            return web.Response(text=text, content_type=request.query.get("type", "text/plain"))
         if request.path == "/size":
             return web.Response(text=str(sum([len(chunk) async for chunk in request.content.iter_any()])))
         if request.path == "/cookies":
@@ -134,7 +163,7 @@ async def running(directory: Path) -> AsyncIterator[Node]:
     connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=CA.decode()), force_close=True)
     async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session:
         node = Node(directory, session)
-        tasks = web.Server(node.serve, max_field_size=100_000, max_headers=1000)
+        tasks = web.Server(node.serve, max_field_size=100_000, max_line_size=100_000, max_headers=1000)
         server = web.ServerRunner(tasks, shutdown_timeout=0.1)
         await server.setup()
         try:

@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import imagetransfer, peers, remotecontainers, volumepeers
+from api.types import accesslog, imagetransfer, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -65,6 +65,8 @@ ENGINE_TABLES = {
     agent._MANAGERS: agent._Managers,
 }
 FILES_AND_MESSAGES = {
+    "access log page": accesslog.AccessPage,
+    "access log query": accesslog.AccessQuery,
     "backup": backup.Backup,
     "build cache mount": cachemounts.CacheMountInfo,
     "container lookup": remotecontainers.ContainerLookup,

@@ -89,9 +89,9 @@ def endpoints(task: Task) -> dict[str, EndpointSettings]:
         if network_attachment.addresses
     }
     requested = {attachment.target: attachment for attachment in task.spec.networks}
-    if route := httplabels.of(task.labels):
+    if ports := sorted({route.backend.port for route in httplabels.routes(task.labels)}):
         for network_id in overlays.keys() - requested.keys():  # the ingress network
-            overlays[network_id].driver_opts = {httplabels.PORT: str(route.backend.port)}
+            overlays[network_id].driver_opts = {httplabels.PORT: ",".join(map(str, ports))}
     return overlays | {
         network.id: EndpointSettings(
             # The managers don't know these addresses, so only containers of this node find the service by its names.

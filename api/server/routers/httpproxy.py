@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncGenerator
+from typing import Protocol
+
+import msgspec
 from aiohttp import web
 
+from api.errors import InvalidArgument
 from api.server.backends import ClusterBackend
-from api.server.http import Route, empty, read_json, reply, text
+from api.server.http import Route, empty, flag, integer, read_json, reply, text
+from api.server.queries import moment
+from api.server.streams import send_all
+from api.types.accesslog import AccessMessage, AccessQuery
 from api.types.httpproxy import HttpSettingsChange, InternalCa
 
 
-def routes(backend: ClusterBackend) -> list[Route]:
+class AccessLogBackend(Protocol):
+    def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage], None]: ...
+
+
+def routes(backend: ClusterBackend, access_logs: AccessLogBackend) -> list[Route]:
     """The routes of this area."""
 
     async def report(request: web.Request) -> web.StreamResponse:
@@ -26,7 +38,18 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def internal_ca(request: web.Request) -> web.StreamResponse:
         return reply(request, InternalCa(certificate=await backend.control().internal_ca()))
 
+    async def logs(request: web.Request) -> web.StreamResponse:
+        control, tail = backend.control(), None if text(request, "tail") == "all" else integer(request, "tail")
+        if tail is not None and tail < 0:
+            raise InvalidArgument("invalid value for tail: expected all, or a number from 0")
+        ids = [(await control.get_service(ref)).id for ref in text(request, "service").split(",") if ref]
+        query = AccessQuery(service_ids=ids, since_ns=moment(request, "since"), tail=tail)
+        batches = access_logs.read(query, follow=flag(request, "follow"))
+        encode = msgspec.json.Encoder().encode_lines
+        return await send_all(request, (encode(each) async for each in batches if each), "application/x-ndjson")
+
     return [
+        Route("GET", "/swarm/http/logs", logs),
         Route("GET", "/swarm/http", report),
         Route("POST", "/swarm/http/settings", update),
         Route("POST", "/swarm/http/renew", renew),

@@ -128,7 +128,8 @@ export function service({ model, readOnly }, id) {
 function httpSection(route) {
   const date = (text) => (text ? new Date(text).toLocaleString("en-GB") : "–");
   return section("HTTP", facts([
-    ["Routes", `${route.Urls.join(", ")} → port ${route.Port}`],
+    ...[route, ...(route.NamedRoutes ?? [])].map((each) => [each.Name ? `Route ${each.Name}` : "Routes",
+      `${each.Urls.join(", ")} → port ${each.Port}${each.Options?.length ? ` (${each.Options.join(", ")})` : ""}`]),
     ["TLS", route.TLS],
     ["Requests", `${route.Requests}, of which ${route.Errors} with status 5xx`],
     ...(route.Unavailable ? [["Unavailable", route.Unavailable]] : []),

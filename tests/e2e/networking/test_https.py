@@ -7,13 +7,14 @@ import json
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
 from lab import hosts, swarm
 from lab.lab import Lab, running
+from lab.paths import LabError
 from lab.wait import until
 from manager.httpproxy import x509
 from tests.browser import Browser, shown
@@ -21,13 +22,15 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
-from tests.releases import V0_1_0, unpack
+from tests.releases import V0_1_0, V0_2_0, unpack
 from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
+from tests.support.users import BCRYPT
 
 pytestmark = pytest.mark.timeout(300)
 NODES = ("m1", "w1")
 HTTPD = 'mkdir /www; hostname >/www/index.html; trap exit TERM; httpd -p "${PORT:-80}" -h /www; sleep 1d & wait'
+ANN = {"Authorization": "Basic YW5uOnNlY3JldA=="}
 CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], 80), 0.5)"
 
 
@@ -101,6 +104,77 @@ def test_a_program_that_listens_on_its_host_name_is_served_and_a_503_has_a_reaso
     assert "Requests for local get a 503" in lab.run("m1", "shoald", "doctor").stdout
     cli(lab).ok("service", "scale", "local=0")
     until(lambda: "503: no task is running" in shoald(lab, "status", "local"), timeout_s=30, what="the other reason")
+
+
+def restart(lab: Lab, node: str, program: Sequence[str] = ()) -> None:
+    lab.stop(node)
+    lab.start(node, program=program)
+
+
+def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab: Lab, tmp_path: Path) -> None:
+    Today(lab.socket("m1")).ok("secret", "create", "users", "-", stdin=BCRYPT)
+    cli(lab).ok("network", "create", "--driver=overlay", "two-ports")
+    script = (
+        "mkdir /a /b; echo a >/a/index.html; echo b >/b/index.html; httpd -h /a; httpd -f -h /b -p $(hostname -i):81"
+    )
+    second = {"route.b.path": "/b", "route.b.port": "81", "route.b.strip-prefix": "true"}
+    options = labels("shop.test", tls="off", **{"basic-auth": "secret:users"}, **second)
+    options += ("--network=two-ports", "--stop-signal=KILL", "--constraint=node.role==manager")
+    Today(lab.socket("m1")).ok("service", "create", "-d", "--name=shop", *options, "busybox", "sh", "-c", script)
+    for node in NODES:
+        wait_served(lab, node, "shop.test", status=401)
+        until(lambda node=node: get(lab, node, "shop.test", **ANN).body == "a\n", timeout_s=60, what="the task")
+    assert [get(lab, node, "shop.test", path="/b", **ANN).body for node in NODES] == ["b\n", "b\n"]
+    assert "route b: http://shop.test/b -> port 81 (basic-auth, strip-prefix)" in shoald(lab, "status", "shop")
+
+    def last_requests() -> list[tuple[str, str, int, str]]:
+        lines = shoald(lab, "http", "logs", "--tail=2", "--json").splitlines()
+        found = ((each["Node"], each["Request"]) for each in map(json.loads, lines))
+        return [(node, each["Path"], each["Status"], each["Task"][:7]) for node, each in found]
+
+    until(lambda: last_requests() == [(node, "/b", 200, "shop.1.") for node in NODES], timeout_s=30, what="the log")
+    stored = (path for path in hosts.host_lib(lab.name, "w1").rglob("*") if path.is_file() and ".db" in path.name)
+    assert not [path for path in stored if BCRYPT.encode() in path.read_bytes()]
+
+    def refused_by_the_old_release() -> bool:
+        response = get(lab, "w1", "shop.test")
+        assert response is None or response.status in (401, 404)
+        return response is not None and response.status == 404 and "w1: its release does not" in shoald(lab, "http")
+
+    try:
+        restart(lab, "w1", unpack(V0_2_0, tmp_path))
+        until(refused_by_the_old_release, timeout_s=60, what="the old release")
+        httpd(lab, "blog", "--constraint=node.role==manager", *labels("blog.test", tls="off"))
+        wait_served(lab, "w1", "blog.test")
+        assert [get(lab, "w1", "shop.test", path=path).status for path in ("/", "/b")] == [404, 404]
+        assert "w1 cannot serve" in cli(lab).bad("service", "update", "--label-add=shoal.http.allow=::1", "blog").err
+        done = lab.run("m1", "shoald", "http", "logs")
+        assert (done.returncode, "/b" in done.stdout) == (1, True)
+        assert "requests of node w1 are missing: its release writes no access log" in done.stderr
+    finally:
+        restart(lab, "w1")
+    wait_served(lab, "w1", "shop.test", status=401)
+
+
+@pytest.mark.thorough
+def test_a_manager_of_the_previous_release_does_not_serve_a_protected_route(tmp_path: Path) -> None:
+    with running(f"{RUN}-https-old", managers=1) as lab:
+        swarm.form(lab)
+        httpd(lab, "shop", *labels("shop.test", tls="off", allow="192.0.2.1"))
+        wait_served(lab, "m1", "shop.test", status=403)
+        wait_running(lab, "shop", 1)
+        with contextlib.suppress(LabError):
+            restart(lab, "m1", unpack(V0_2_0, tmp_path))
+
+        def stopped() -> bool:
+            response = get(lab, "m1", "shop.test")
+            assert response is None or response.status in (403, 404)
+            return "http_access_control" in lab.log("m1").read_text()
+
+        until(stopped, timeout_s=60, what="the old release to refuse the store")
+        restart(lab, "m1")
+        wait_served(lab, "m1", "shop.test", status=403)
+        lab.log("m1").write_text("")  # the old release has logged a traceback
 
 
 @pytest.mark.thorough

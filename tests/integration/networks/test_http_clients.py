@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 import pytest
 
 from api.types.httpproxy import HttpBackend
-from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS, TOOLS
+from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from tests.support.proxynode import CA, PORT, Node, Run, certificate, runner, service
 
 pytestmark = pytest.mark.root
@@ -115,21 +115,13 @@ def test_a_request_that_is_not_safe_to_repeat_is_delivered_once(run: Run) -> Non
     run(test)
 
 
-def test_chromium_sends_a_post_once(run: Run, tmp_path: Path) -> None:
+def test_chromium_sends_a_post_once(run: Run) -> None:
     script = "fetch('/').then(() => fetch('/crash', {method: 'POST', body: 'a'})).then(r => fetch('/got' + r.status))"
     page = f"<script>{script}.catch(() => fetch('/got-nothing'))</script>"
 
     async def test(node: Node) -> None:
         await shop(node)
-        browser = await asyncio.create_subprocess_exec(
-            TOOLS / "chromium/chromium",
-            *("--no-sandbox", "--no-zygote", "--disable-gpu", "--ignore-certificate-errors", "--no-proxy-server"),
-            *("--host-resolver-rules=MAP shop.test 127.0.0.1", f"--user-data-dir={tmp_path / 'profile'}"),
-            *("--virtual-time-budget=20000", "--dump-dom", f"https://shop.test/page?{urlencode({'html': page})}"),
-            stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.DEVNULL,
-        )
-        await browser.wait()
+        await node.chromium(f"https://shop.test/page?{urlencode({'html': page})}")
         assert [each for each in node.received if each.startswith(("POST", "GET /got"))] == [
             "POST /crash",
             "GET /got502",

@@ -160,10 +160,10 @@ def test_connections_to_a_new_task_are_reused(run: Run) -> None:
         await node.apply(service("shop", "shop.test"))
         await node.apply(service("shop", "shop.test", 2))
         async with aiohttp.ClientSession(headers={"Host": "shop.test"}) as session:
-            for _ in range(10):
-                async with session.get("http://127.0.0.1/") as response:
+            for method in ("GET", "POST") * 20:
+                async with session.request(method, "http://127.0.0.1/") as response:
                     assert (await response.json())["task"] == 2
-        assert len(node.peers) == 1
+        assert len(node.peers) < 10  # the proxy closes a connection that is idle for a moment
 
     run(test)
 
@@ -228,7 +228,7 @@ def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
         status = Path(f"/proc/{pid}/status").read_text()
         assert f"Uid:\t{User.HTTP_PROXY}\t{User.HTTP_PROXY}" in status
         assert "CapPrm:\t0000000000000000" in status
-        assert os.listdir(f"/proc/{pid}/root") == [config.ONCE_SOCKET]
+        assert sorted(os.listdir(f"/proc/{pid}/root")) == [config.LOG_SOCKET, config.ONCE_SOCKET]
         node.proxy = HttpProxy(node.directory)
         assert not await node.apply(replace(shop.without_keys, tasks=service("", "", 4).tasks))
         assert (node.pid, await node.task_of("https://shop.test/"), await node.task_of("http://gone.test/")) == (

@@ -29,6 +29,7 @@ from worker.engine.networks.deps import Deps
 from worker.engine.networks.dns.resolver import EmbeddedResolver
 from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.httpproxy import logfiles
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
@@ -104,7 +105,8 @@ class NetworkController:
             deps, namespaces, self._administration, self._attachments, self._leaving, joiner, self._mesh_follows
         )
         self._live = LiveEndpoints(deps, joiner, self._mesh_follows)
-        http_proxy = HttpProxy(exec_root / "http")
+        self.access_log = logfiles.LogFiles(data_root / logfiles.DIRECTORY)
+        http_proxy = HttpProxy(exec_root / "http", self.access_log)
         self.http_proxy_usage = http_proxy.usage
         self._mesh = Ingress(
             self._kernel.table,

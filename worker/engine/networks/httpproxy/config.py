@@ -2,23 +2,28 @@
 
 The configuration has numbered backends that are all alike, and a map from routes to backends. HAProxy can change maps,
 servers and certificates while it runs, so a new route needs no new process while an unused backend is left.
+A route with rules (`policy.py`) has a backend of its own, which does need a new process.
 
 When a task closes a connection without a response, HAProxy tells the client that the request was not processed, and
 clients repeat it. It responds with 502 only if the request was the first on a client's HTTP/1 connection (2.6), or the
-first on the connection to the task (3.0). So requests that are not safe to repeat pass a second frontend, `once`, where
-both are always true. Its socket belongs to the newest process. gRPC calls bypass it, because HTTP/1 would lose their
+first on the connection to the task (3.0). So requests that are not safe to repeat pass a second frontend, `once`, over
+a new connection: then one of the two frontends responds with 502. gRPC calls bypass it, because HTTP/1 would lose their
 errors and cancellations.
+
+The socket of `once` belongs to the newest process. A process also sends there the requests of routes for which it has
+no backend, so that a replaced process never serves a route with outdated rules.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Final
 
 from api.types.httpproxy import HttpListeners
 from api.wire.httplabels import HEALTH_PATH
+from worker.engine.networks.httpproxy import forwardauth, logformat, policy
 from worker.engine.networks.httpproxy.desired import Desired
 
 CONFIG: Final = "haproxy.cfg"
@@ -30,10 +35,14 @@ PID_FILE: Final = "haproxy.pid"
 CHROOT: Final = "empty"
 ONCE: Final = "once"
 ONCE_SOCKET: Final = "once.sock"
+LOG_SOCKET: Final = "log.sock"
 
 OLDEST_VERSION: Final = (2, 6)
 BUFFER_BYTES: Final = 76 * 1024
 """All headers of a message must fit into one buffer: 64 KiB, and what HAProxy adds."""
+REWRITE_BYTES: Final = 8 * 1024
+"""The part of a buffer that stays free for added headers."""
+LOG_BUFFER_BYTES: Final = 4 << 20
 HEADERS_MAX: Final = 500
 UPLOAD_WINDOW_BYTES: Final = 1 << 20
 """What an HTTP/2 client may send in one round trip."""
@@ -41,6 +50,9 @@ TRUSTED_HOPS_MAX: Final = 4
 
 KEEP_ALIVE_S: Final = 75
 """Longer than the 60 s of common load balancers, so that they close an idle connection first."""
+POOL: Final = "pool-max-conn -1 pool-purge-delay 250ms"
+"""For every server: HAProxy 2.6.12 reuses no connection to one that is added at run time without these options. A POST
+fails if the task closes an idle connection just then, which programs do after 2 s or more. So the proxy is first."""
 SPARE_BACKENDS: Final = 128
 
 _TEMPLATE: Final = r"""
@@ -54,14 +66,17 @@ global
   stats socket unix@{admin_socket} mode 600 level admin
   stats timeout 1h
   tune.bufsize {buffer_bytes}
+  tune.maxrewrite {rewrite_bytes}
   tune.http.maxhdr {headers_max}
   tune.h2.initial-window-size {upload_window_bytes}
   ssl-default-bind-options ssl-min-ver TLSv1.2 no-tls-tickets
   ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
-
+{lua}
+{ring}
 defaults
   mode http
   balance roundrobin
+  http-reuse always
   timeout connect 1s
   timeout http-request 30s
   timeout http-keep-alive {keep_alive_s}s
@@ -81,7 +96,9 @@ defaults
 frontend web
   maxconn {client_connections}
 {binds}
+  http-request set-var(txn.client) src
 {find_route}
+{log}
   acl challenge var(txn.route),field(3,|) -m str challenge
   acl token path -m reg '^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$'
   acl needs_tls var(txn.route),field(3,|) -m str tls
@@ -89,26 +106,35 @@ frontend web
   acl leaves_prefix path -i -m reg '{parent_segment}'
   acl grpc req.fhdr(content-type) -m reg '^application/grpc($|[+;])'
   acl forwarded req.hdr(x-forwarded-for) -m found
+  acl refused var(txn.reason) -m found
   acl trusted {trusted}
   acl encrypted ssl_fc
   acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
 
-  http-request return status {health} if {{ path -m str {health_path} }}
+  acl health path -m str {health_path}
+
+  http-request set-log-level silent if health || challenge
+  http-request return status {health} if health
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token
+  http-request set-var(txn.reason) str(route) if !routed
   http-request return status 404 content-type text/plain string "no route for this host and path\n" if !routed
   http-request return status 404 if challenge
-  http-request return status 400 content-type text/plain string "the path has a .. segment\n" if prefixed leaves_prefix
+  http-request set-var(txn.reason) str(path) if prefixed leaves_prefix
+  http-request return status 400 content-type text/plain string "the path has a .. segment\n" if refused
 
   http-request del-header '^(forwarded$|x[-_]forwarded[-_]|x[-_]real[-_]ip$)' -m reg if !trusted
 {real_ip}
   http-request set-header X-Forwarded-For "%[req.fhdr(x-forwarded-for)], %[src]" if forwarded
 {forwarded}
-  http-request redirect code 308 location https://%[var(txn.host)]{https_port}%[pathq] if needs_tls !encrypted
+  http-request set-var(txn.client) req.hdr_ip(x-real-ip) if trusted
+  http-request set-var(txn.reason) str(https) if needs_tls !encrypted
+  http-request redirect code 308 location {https_origin}%[pathq] if refused
 
   use_backend once unless METH_GET || METH_OPTIONS || grpc
 {use_route}
 
 backend once
+  http-request set-log-level silent
   option http-server-close
   http-reuse never
   retry-on conn-failure
@@ -117,10 +143,31 @@ backend once
 
 frontend once
   bind unix@{chroot}/{once_socket} uid {user} mode 600
-  option http-server-close
+  http-request set-var(txn.client) req.hdr_ip(x-real-ip)
 {find_route}
+{log}
+  acl pending var(txn.route),field(1,|) -m str once
+  http-request set-var(txn.reason) str(pending) if pending
+  http-request return status 503 content-type text/plain string "the route is not loaded\n" if pending
   acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
 {use_route}
+"""
+_RING: Final = f"""
+ring access
+  format raw
+  maxlen {logformat.LINE_BYTES_MAX}
+  size {LOG_BUFFER_BYTES}
+  timeout connect 5s
+  timeout server 24h
+  server daemon unix@/{LOG_SOCKET}
+"""
+_LOG: Final = f"""
+  log ring@access len {logformat.LINE_BYTES_MAX} format raw local0
+  option dontlognull
+  log-format "{logformat.REQUEST}"
+  error-log-format "{logformat.CONNECTION}"
+  http-request set-log-level silent if {{ var(txn.route),field(7,|) -m str silent }}
+  http-request set-var(txn.agent) req.fhdr(user-agent),bytes(0,250)
 """
 _FIND_ROUTE: Final = r"""
   acl valid_host req.fhdr(host) -m reg '^[A-Za-z0-9._-]+(:[0-9]+)?$'
@@ -144,7 +191,7 @@ _LOOK_UP: Final = """\
 _USE_ROUTE: Final = r"""
   acl sticky var(txn.route),field(4,|) -m beg /
   acl same_task srv_name,strcmp(txn.task) eq 0
-  acl to_task be_name -m reg ^b[0-9]
+  acl to_task be_name -m reg ^(b[0-9]|rules-)
   http-request set-var-fmt(req.cookies) "%[var(txn.route),field(5,|)]; %[req.fhdr(cookie)]" if sticky
   http-request set-var(txn.task) 'var(req.cookies),regsub("^([^;]+);.*?[; ]\1=([0-9a-f]+).*$","\2")' if sticky
   http-request set-var(txn.secure) 'str("; Secure")' if sticky encrypted
@@ -154,12 +201,6 @@ _USE_ROUTE: Final = r"""
     cookie="%[var(txn.route),field(5,|)]=%[srv_name]; Path=%[var(txn.route),field(4,|)]; HttpOnly; SameSite=Lax"
     "%[var(txn.secure)]"
 )
-_SEPARATOR: Final = r"[/\\]|%(25)*(2f|5c)"
-_PARENT_SEGMENT: Final = (
-    rf"({_SEPARATOR})([.]|%(25)*2e){{2}}($|{_SEPARATOR}|[;#]|%(25)*([01].|2[03]|3[bf]))|[\x00-\x20]"
-)
-"""Whatever a program may read as `..`: it may decode the path repeatedly, take a backslash for a slash, cut off
-parameters, or drop white space."""
 _FORWARDED: Final = {
     "X-Forwarded-For": "%[src]",
     "X-Real-IP": "%[src]",
@@ -174,14 +215,22 @@ backend {name}
 """
 
 
-def backend_names(services: int) -> list[str]:
-    """The backends of a new process."""
-    return [f"b{number}" for number in range(services + max(SPARE_BACKENDS, services // 2))]
+def backend_names(pools: int) -> list[str]:
+    """The numbered backends of a new process."""
+    return [f"b{number}" for number in range(pools + max(SPARE_BACKENDS, pools // 2))]
+
+
+def is_numbered(backend: str) -> bool:
+    return backend[1:].isdecimal()
+
+
+def backend_with_rules(pool: str) -> str:
+    return f"rules-{pool}"
 
 
 def signature(listeners: HttpListeners, *facts: object) -> str:
     """Changes with everything that a running process cannot change."""
-    text = repr((_frontend(listeners, (), (), "", 0, 0), _BACKEND, listeners, facts))
+    text = repr((_frontend(listeners, (), (), "", 0, 0), _BACKEND, POOL, forwardauth.SCRIPT, listeners, facts))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -190,20 +239,22 @@ def certificate_file(certificate_id: str) -> str:
 
 
 def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]:
-    """The route map, without the services that have no backend in `backends`. A value is
-    `BACKEND|SERVICE|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX`, or `-|THUMBPRINT|challenge|-`."""
+    """The route map. `backends`: by pool. A value is `BACKEND|POOL|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX|log or
+    silent`, or `-|THUMBPRINT|challenge|-`. `@SERVICE/` has the backend for forward authentication."""
     entries = {key: f"-|{thumbprint}|challenge|-" for key, thumbprint in desired.challenges.items()}
     for key, route in desired.routes.items():
-        if backend := backends.get(route.service_id):
-            scheme, prefix = "tls" if route.tls else "plain", key[key.index("/") :]
-            entries[key] = "|".join((backend, route.service_id, scheme, *(route.cookie or ("-", "-")), prefix))
-    return entries
+        scheme, prefix, log = "tls" if route.tls else "plain", key[key.index("/") :], "log" if route.log else "silent"
+        cookie = route.cookie or ("-", "-")
+        entries[key] = "|".join((backends.get(route.pool, ONCE), route.pool, scheme, *cookie, prefix, log))
+    return entries | {
+        f"@{name}/": f"{backends.get(pool, ONCE)}|{pool}" for name, pool in desired.authenticators.items()
+    }
 
 
 def backends_in(entries: Mapping[str, str]) -> dict[str, str]:
-    """The backend of each service in a route map."""
+    """The backend of each pool in a route map."""
     fields = (value.split("|") for value in entries.values())
-    return {service_id: backend for backend, service_id, *_ in fields if backend != "-"}
+    return {pool: backend for backend, pool, *_ in fields if backend not in ("-", ONCE)}
 
 
 def files(
@@ -215,21 +266,34 @@ def files(
     description: str,
     user: int,
     connections: int,
-) -> dict[str, str]:
+) -> dict[str, bytes]:
     """The files of a new process, by name. `description` is returned by the process's `show info`. `connections`
     includes those to the frontend `once`."""
-    names = backend_names(len(desired.servers))
-    backends = dict(zip(desired.servers, names, strict=False))
-    servers = {backends[service_id]: each for service_id, each in desired.servers.items()}
-    parts = [_frontend(listeners, http_fds, https_fds, description, user, connections)]
-    for name in names:
-        parts.append(_BACKEND.format(name=name))
-        parts += (f"  server {server} {target}\n" for server, target in servers.get(name, {}).items())
+    plain = [pool for pool in desired.servers if pool not in desired.rules]
+    names = backend_names(len(plain))
+    backends = dict(zip(plain, names, strict=False)) | {pool: backend_with_rules(pool) for pool in desired.rules}
+    rules = desired.rules.values()
+    lua = any(each.forward_auth for each in rules)
+    parts = [_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua)]
+    if lua:
+        parts.append(forwardauth.FRONTEND.format(chroot=CHROOT, socket=forwardauth.SOCKET, user=user, routes=ROUTES))
+    if userlists := sorted({each.userlist for each in rules if each.userlist}):
+        parts += (policy.LOGIN_TABLES, *userlists)
+    for pool, name in backends.items():
+        parts += (_BACKEND.format(name=name), desired.rules[pool].text if pool in desired.rules else "")
+        parts += (f"  server {server} {target} {POOL}\n" for server, target in desired.servers[pool].items())
+    parts += (_BACKEND.format(name=name) for name in names[len(plain) :])
     return {
-        CONFIG: "".join(parts),
-        ROUTES: "".join(f"{key} {value}\n" for key, value in map_entries(desired, backends).items()),
-        CERTIFICATES: "".join(f"{certificate_file(each)} {host}\n" for each, host in desired.certificates.items()),
+        CONFIG: "".join(parts).encode(),
+        ROUTES: _lines(map_entries(desired, backends).items()),
+        CERTIFICATES: _lines((certificate_file(each), host) for each, host in desired.certificates.items()),
+        forwardauth.FILE: forwardauth.SCRIPT.encode(),
+        **{policy.page_file(each.page): each.page for each in rules if each.page},
     }
+
+
+def _lines(pairs: Iterable[tuple[str, str]]) -> bytes:
+    return "".join(f"{key} {value}\n" for key, value in pairs).encode()
 
 
 def _frontend(
@@ -239,6 +303,8 @@ def _frontend(
     description: str,
     user: int,
     connections: int,
+    *,
+    lua: bool = False,
 ) -> str:
     binds = [f"  bind fd@{fd}" for fd in http_fds]
     binds += [f"  bind fd@{fd} ssl strict-sni crt-list {CERTIFICATES} alpn h2,http/1.1" for fd in https_fds]
@@ -264,12 +330,16 @@ def _frontend(
         once_socket=ONCE_SOCKET,
         find_route=find_route,
         use_route=_USE_ROUTE,
-        parent_segment=_PARENT_SEGMENT,
+        parent_segment=policy.PARENT_SEGMENT,
         health=200 if https_fds else 503,
         health_path=HEALTH_PATH,
         real_ip="\n".join(_real_ip(trusted)) if trusted else "",
         key_authorization="%[path,field(4,/)].%[var(txn.route),field(2,|)]",
-        https_port="" if listeners.https_port == 443 else f":{listeners.https_port}",
+        https_origin=listeners.origin("%[var(txn.host)]", tls=True),
+        lua=forwardauth.GLOBAL if lua else "",
+        ring=_RING if listeners.access_log else "",
+        log=_LOG if listeners.access_log else "",
+        rewrite_bytes=REWRITE_BYTES,
         forwarded="\n".join(
             f"  http-request add-header {name} {value} unless {{ req.hdr({name}) -m found }}"
             for name, value in _FORWARDED.items()

@@ -2,13 +2,16 @@
 
 Invariant: every text in a `Desired` matches a pattern without whitespace, quotes or separators, so it is safe in
 HAProxy's files and commands. The managers have validated the labels already; this is the second check.
+
+A pool is the tasks of a service with one port and one set of rules, and gets a backend. Its name starts with the
+service's id, up to a dot.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import NamedTuple
@@ -16,10 +19,13 @@ from typing import NamedTuple
 import msgspec
 
 from api.types.dataplane import OverlayService
-from api.types.httpproxy import HttpBackend
-from api.wire.httplabels import CHALLENGE_PATH, HOST_PATTERN, PATH_PATTERN
+from api.types.httpproxy import HttpBackend, HttpListeners, HttpRoute
+from api.wire.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
+from api.wire.httppolicy import HOST_PATTERN, SERVICE_PATTERN
+from worker.engine.networks.httpproxy import policy
 
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
+_TASK_NAME = re.compile(r"[A-Za-z0-9_.-]{1,200}")
 
 
 class Cookie(NamedTuple):
@@ -28,10 +34,11 @@ class Cookie(NamedTuple):
 
 
 class Route(NamedTuple):
-    service_id: str
+    pool: str
     tls: bool
     cookie: Cookie | None
     """For sticky sessions."""
+    log: bool
 
 
 class Desired(msgspec.Struct):
@@ -40,52 +47,114 @@ class Desired(msgspec.Struct):
     challenges: dict[str, str] = msgspec.field(default_factory=dict)
     """The ACME account's thumbprint, by keys of the same form."""
     servers: dict[str, dict[str, str]] = msgspec.field(default_factory=dict)
-    """By service id and server name: the address and options of each serving task."""
+    """By pool and server name: the address and options of each serving task."""
     idle_servers: set[str] = msgspec.field(default_factory=set)
     """The names of tasks that exist and get no new requests."""
     certificates: dict[str, str] = msgspec.field(default_factory=dict)
     """Host names by certificate id."""
+    rules: dict[str, policy.Rules] = msgspec.field(default_factory=dict)
+    """By pool, for those that have any. The pool's name changes with them."""
+    authenticators: dict[str, str] = msgspec.field(default_factory=dict)
+    """Pools by service name, for forward authentication."""
+    task_names: dict[str, str] = msgspec.field(default_factory=dict)
+    """By server name."""
 
 
-def derive(services: Iterable[OverlayService], certificates: Container[str]) -> Desired:
-    """`certificates`: the ids of those that this node has."""
-    desired = Desired()
-    for service in sorted(services, key=_precedence):
-        route = service.http
-        if route is None or not TOKEN.fullmatch(service.id):
-            continue
-        hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
-        paths = [path for path in route.paths if PATH_PATTERN.fullmatch(path)]
-        cookie = _cookie(service.id, paths) if route.sticky else None
-        for host in hosts:
-            for path in paths:
-                if host + path not in desired.routes:
-                    desired.routes[host + path] = Route(service.id, route.tls, cookie)
-                    desired.servers[service.id] = {}
-            if TOKEN.fullmatch(route.acme_thumbprint):
-                desired.challenges[host + CHALLENGE_PATH] = route.acme_thumbprint
-        for certificate in route.certificates:
-            if certificate.id in certificates and certificate.host in hosts:
-                desired.certificates[certificate.id] = certificate.host
-        for task in service.tasks if service.id in desired.servers else ():
-            name, target = _server(task.id, task.address, route.outdated_backends.get(task.id, route.backend))
-            if task.serving:
-                desired.servers[service.id][name] = target
-            else:
-                desired.idle_servers.add(name)
+class _Claim(NamedTuple):
+    """A route with its valid hosts and paths."""
+
+    service: OverlayService
+    route: HttpRoute
+    hosts: list[str]
+    paths: list[str]
+
+
+def service_of(pool: str) -> str:
+    return pool.partition(".")[0]
+
+
+def derive(
+    services: Iterable[OverlayService], listeners: HttpListeners, certificates: Container[str], users: Mapping[str, str]
+) -> Desired:
+    """`certificates`: the ids of those that this node has. `users`: the hashes that it has, by secret id."""
+    desired, claims = Desired(), []
+    for service in services:
+        if service.http is not None and TOKEN.fullmatch(service.id):
+            claims += [_claim(service, route) for route in service.http.served if TOKEN.fullmatch(route.name or "-")]
+            for each in service.http.certificates:
+                if each.id in certificates and each.host in service.http.hosts and HOST_PATTERN.fullmatch(each.host):
+                    desired.certificates[each.id] = each.host
+    protected: dict[str, set[str]] = {}
+    for claim in claims:
+        for host in claim.hosts if (claim.route.policy or NO_POLICY).controls_access else ():
+            protected.setdefault(host, set()).update(claim.paths)
+    for claim in sorted(claims, key=_precedence):
+        _add_route(desired, claim, _rules(claim, protected, users, listeners))
+    asked = {each.route.policy.forward_auth for each in claims if each.route.policy is not None}
+    names = {each.service for each in asked if each is not None and SERVICE_PATTERN.fullmatch(each.service)}
+    for claim in claims if names else ():
+        if not claim.route.name and (name := claim.service.name.lower()) in names:
+            desired.authenticators[name] = f"{claim.service.id}..auth"
+            _add_servers(desired, desired.authenticators[name], claim)
     return desired
 
 
-def _precedence(service: OverlayService) -> tuple[bool, int, str]:
+def _claim(service: OverlayService, route: HttpRoute) -> _Claim:
+    hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
+    return _Claim(service, route, hosts, [path for path in route.paths if PATH_PATTERN.fullmatch(path)])
+
+
+def _precedence(claim: _Claim) -> tuple[bool, int, str]:
     """Among the services with the same route, the first one gets its requests."""
-    return not any(task.serving for task in service.tasks), -(service.http.priority if service.http else 0), service.id
+    return not any(task.serving for task in claim.service.tasks), -claim.route.priority, claim.service.id
 
 
-def _cookie(service_id: str, paths: Sequence[str]) -> Cookie:
-    """One cookie for all prefixes. If it needs a path that another service may have, it gets a name of its own."""
-    if len(paths) == 1 or "/" in paths:
+def _rules(
+    claim: _Claim, protected: Mapping[str, set[str]], users: Mapping[str, str], listeners: HttpListeners
+) -> policy.Rules | None:
+    route = claim.route
+    others = ((host, prefix) for host in claim.hosts for prefix in protected.get(host, ()) if prefix not in claim.paths)
+    below = sorted((host, prefix) for host, prefix in others if prefix.startswith(tuple(claim.paths)))
+    if route.policy is None and not below:
+        return None
+    origin = listeners.origin("{}", tls=route.tls)
+    lines = users.get(route.users.id, "") if route.users is not None else ""
+    subject = policy.Subject(route.policy or NO_POLICY, tuple(claim.paths), origin, lines, route.page, tuple(below))
+    return policy.rules(subject)
+
+
+def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> None:
+    service, route, hosts, paths = claim
+    digest = hashlib.sha256(rules.text.encode()).hexdigest()[:16] if rules is not None else ""
+    pool = f"{service.id}.{route.name}.{digest}".rstrip(".")
+    cookie = _cookie(service.id, route.name, paths) if route.sticky else None
+    free = [host + path for host in hosts for path in paths if host + path not in desired.routes]
+    desired.routes |= dict.fromkeys(free, Route(pool, route.tls, cookie, route.log))
+    if TOKEN.fullmatch(route.acme_thumbprint):
+        desired.challenges |= {host + CHALLENGE_PATH: route.acme_thumbprint for host in hosts}
+    if free:
+        _add_servers(desired, pool, claim)
+    if free and rules is not None:
+        desired.rules[pool] = rules
+
+
+def _add_servers(desired: Desired, pool: str, claim: _Claim) -> None:
+    servers = desired.servers[pool] = {}
+    for task in claim.service.tasks:
+        name, target = _server(task.id, task.address, claim.route.outdated_backends.get(task.id, claim.route.backend))
+        if _TASK_NAME.fullmatch(task.name):
+            desired.task_names[name] = task.name
+        if task.serving:
+            servers[name] = target
+        else:
+            desired.idle_servers.add(name)
+
+
+def _cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cookie:
+    """One cookie for all prefixes. If it needs a path that another route may have, it gets a name of its own."""
+    if not route_name and (len(paths) == 1 or "/" in paths):
         return Cookie(min(paths, key=len).rstrip("/") or "/", "shoal_task")
-    return Cookie("/", f"shoal_task_{service_id[:12]}")
+    return Cookie("/", f"shoal_task_{service_id[:12]}{route_name}")
 
 
 @lru_cache(maxsize=32768)

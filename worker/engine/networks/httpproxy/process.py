@@ -27,8 +27,6 @@ from worker.engine.syscalls import netns
 
 START_S = 60.0
 EXIT_S = 5.0
-_POOL = "pool-max-conn -1 pool-purge-delay 5s"
-"""The defaults. HAProxy 2.6.12 does not apply them to servers that are added at run time, and reuses no connection."""
 _SYSCTLS = {
     "ipv4/ip_local_port_range": "1024\t65535",  # all connections to a task have the same source address
     "ipv4/tcp_tw_reuse": "1",
@@ -36,12 +34,14 @@ _SYSCTLS = {
 }
 
 
-def launch(program: str, directory: Path, files: Mapping[str, str], fds: Sequence[int], namespace: Path) -> None:
+def launch(program: str, directory: Path, files: Mapping[str, bytes], fds: Sequence[int], namespace: Path) -> None:
     """Start HAProxy in a network namespace. Blocking. Raises Internal, OSError."""
     _check_version(program)
     (directory / config.CHROOT).mkdir(mode=0o555, exist_ok=True)
-    for name, text in files.items():
-        (directory / name).write_text(text)
+    for page in directory.glob("*.html"):  # a process reads them only at its start
+        page.unlink()
+    for name, content in files.items():
+        (directory / name).write_bytes(content)
     argv = [program, "-D", "-f", str(directory / config.CONFIG), "-p", config.PID_FILE]
     output = directory / "start.log"
 
@@ -95,6 +95,7 @@ class HaproxyProcess:
         self._routes: dict[str, str] = {}
         self._servers: dict[tuple[str, str], bool] = {}
         self._certificates: set[str] = set()
+        self._backends: set[str] = set()
         self._unused: list[str] = []
         """Backends without a route, a server or a counted request."""
 
@@ -149,7 +150,9 @@ class HaproxyProcess:
         self._certificates = await self.api.certificates()
         used = {*config.backends_in(self._routes).values(), *(backend for backend, _ in self._servers)}
         counts = await self.api.counters()
-        self._unused = [name for name in reversed(counts) if name not in used and not counts[name].requests]
+        self._backends = set(counts)
+        numbered = filter(config.is_numbered, reversed(counts))
+        self._unused = [name for name in numbered if name not in used and not counts[name].requests]
         loop = asyncio.get_running_loop()
 
         def exited() -> None:
@@ -192,23 +195,26 @@ class HaproxyProcess:
             self.close()
 
     async def counters(self) -> dict[str, Counters]:
-        """By service id, for services that have had a request."""
+        """By pool, for those that have had a request."""
         counts = await self.api.counters()
-        return {
-            service: counts[name] for service, name in config.backends_in(self._routes).items() if counts[name].requests
-        }
+        return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
+
+    def has_rules(self, desired: Desired) -> bool:
+        return all(config.backend_with_rules(pool) in self._backends for pool in desired.rules)
 
     async def update(self, desired: Desired) -> bool:
         """Additions come before removals, so a request always finds a route, a server and a certificate. Returns False
-        if a service is left out because no backend is unused."""
+        if a pool is left out because this process has no backend for it."""
         backends = config.backends_in(self._routes)
-        for service_id in desired.servers:
-            if service_id not in backends and self._unused:
-                backends[service_id] = self._unused.pop()
+        for pool in desired.servers:
+            if config.backend_with_rules(pool) in self._backends:
+                backends[pool] = config.backend_with_rules(pool)
+            elif pool not in backends and pool not in desired.rules and self._unused:
+                backends[pool] = self._unused.pop()
         servers = {
-            (backends[service_id], name): target
-            for service_id, targets in desired.servers.items()
-            if service_id in backends
+            (backends[pool], name): target
+            for pool, targets in desired.servers.items()
+            if pool in backends
             for name, target in targets.items()
         }
         await self._enable_servers(servers)
@@ -223,7 +229,7 @@ class HaproxyProcess:
     async def _enable_servers(self, servers: Mapping[tuple[str, str], str]) -> None:
         for key, target in servers.items():
             if key not in self._servers:
-                await self.api.change(f"add server {'/'.join(key)} {target} {_POOL}", "New server registered")
+                await self.api.change(f"add server {'/'.join(key)} {target} {config.POOL}", "New server registered")
                 self._servers[key] = False
             if not self._servers[key]:
                 await self.api.change(f"enable server {'/'.join(key)}")

@@ -23,16 +23,19 @@ import msgspec
 
 from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayService
-from api.types.httpproxy import HttpListeners
+from api.types.httpproxy import HostCertificate, HttpListeners, HttpUsers
 from api.types.usage import ProxyUsage, RequestCounts
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import busy
 from base.unprivileged import User
 from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
-from worker.engine.networks.httpproxy.desired import Desired, derive
+from worker.engine.networks.httpproxy.desired import Desired, derive, service_of
+from worker.engine.networks.httpproxy.logfiles import LogFiles
+from worker.engine.networks.httpproxy.logreceiver import LogReceiver, listen
 from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
 from worker.engine.networks.httpproxy.runtimeapi import Counters
+from worker.engine.networks.httpproxy.users import UserFiles
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +59,11 @@ class Assignment(msgspec.Struct, frozen=True):
 class HttpProxy:
     """One per daemon."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, access_log: LogFiles | None = None) -> None:
         """`directory`: below the exec root."""
+        self._access_log = access_log
+        self._log_socket: socket.socket | None = None
+        self._receiver: LogReceiver | None = None
         self._directory = directory.absolute()
         self._owner = TaskOwner("http-proxy")
         self._lock = asyncio.Lock()
@@ -65,6 +71,7 @@ class HttpProxy:
         self._monitor: asyncio.Task[None] | None = None
         self._assignment: Assignment | None = None
         self._certificates = CertificateFiles(self._directory)
+        self._users = UserFiles(self._directory)
         self._desired = Desired()
         self._adopted = False
         self._sockets: dict[tuple[int, int], socket.socket] = {}
@@ -76,15 +83,18 @@ class HttpProxy:
         self._retry_s = 0.0
         self._counters: dict[str, Counters] = {}
         self._unreachable: dict[str, dict[str, str]] = {}
-        """By service id: the servers that have accepted no connection."""
+        """By pool: the servers that have accepted no connection."""
 
     def usage(self) -> ProxyUsage | None:
         """None on a node that should run no proxy."""
         if self._assignment is None:
             return None
         error = self._error or next(iter(self._certificates.rejected.values()), "")
-        counts = {service: RequestCounts(each.requests, each.errors) for service, each in self._counters.items()}
-        return ProxyUsage(error=error, services=counts, unreachable=sorted(self._unreachable))
+        counts: dict[str, RequestCounts] = {}
+        for pool, each in self._counters.items():
+            requests, errors = counts.get(service_of(pool), (0, 0))
+            counts[service_of(pool)] = RequestCounts(requests + each.requests, errors + each.errors)
+        return ProxyUsage(error=error, services=counts, unreachable=sorted(set(map(service_of, self._unreachable))))
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
@@ -101,6 +111,7 @@ class HttpProxy:
         """The proxy keeps running."""
         async with self._lock:
             await self._owner.close()
+            await self._close_receiver()
         for process in self._replaced:
             process.finish()
         if self._current is not None:
@@ -148,7 +159,11 @@ class HttpProxy:
             return
         try:
             await process.connect(self._changed.set)
-            self._sockets = {(each.family, each.getsockname()[1]): each for each in process.listening_sockets()}
+            for each in process.listening_sockets():
+                if each.family == socket.AF_UNIX:
+                    self._log_socket = each
+                else:
+                    self._sockets[each.family, each.getsockname()[1]] = each
         except (OSError, ValueError) as error:
             log.warning("cannot adopt the running HTTP proxy, replacing it pid=%d error=%r", process.pid, error)
             await process.kill()
@@ -156,21 +171,49 @@ class HttpProxy:
             self._current = process
 
     async def _serve(self, assignment: Assignment) -> None:
-        certificates = [each for service in assignment.services if service.http for each in service.http.certificates]
+        routed = [service.http for service in assignment.services if service.http]
+        certificates = [each for http in routed for each in http.certificates]
+        users = [route.users for http in routed for route in http.routes if route.users is not None]
         try:
-            self._directory.mkdir(mode=0o700, exist_ok=True)
-            if not self._certificates.is_current(certificates):
-                await asyncio.to_thread(self._certificates.write, certificates)
-        finally:  # tasks leave the proxy on a full disk too
-            self._desired = derive(assignment.services, self._certificates.ids)
+            try:
+                await self._write_secrets(certificates, users)
+                self._open_receiver()
+            finally:
+                self._derive(assignment)
+            # New rules need a new process first: the old one passes it the requests of their routes.
+            if self._current is not None and not self._current.has_rules(self._desired):
+                await self._start_if_needed(assignment, certificates, outdated=True)
+        finally:  # tasks and outdated rules leave the proxy on a full disk too, and if no new process starts
             complete = await self._update_processes()
+        await self._start_if_needed(assignment, certificates, outdated=not complete)
+
+    async def _write_secrets(self, certificates: Sequence[HostCertificate], users: Sequence[HttpUsers]) -> None:
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        if not self._certificates.is_current(certificates):
+            await asyncio.to_thread(self._certificates.write, certificates)
+        if not self._users.is_current(users):
+            await asyncio.to_thread(self._users.write, users)
+
+    def _open_receiver(self) -> None:
+        self._log_socket = self._log_socket or listen(self._directory)
+        if self._receiver is None and self._access_log is not None:
+            self._receiver = LogReceiver(self._log_socket, self._access_log)
+
+    def _derive(self, assignment: Assignment) -> None:
+        self._desired = derive(assignment.services, assignment.listeners, self._certificates.ids, self._users.lines)
+        if self._receiver is not None:
+            self._receiver.learn(self._desired.task_names)
+
+    async def _start_if_needed(
+        self, assignment: Assignment, certificates: Sequence[HostCertificate], *, outdated: bool
+    ) -> None:
         program = _program()
         # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
         # if the connection is refused, but not if the handshake fails.
         https = bool(self._desired.certificates) or all(each.pem for each in certificates)
         facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https)
         signature = config.signature(assignment.listeners, *facts)
-        if not complete or self._current is None or self._current.signature != signature:
+        if outdated or self._current is None or self._current.signature != signature:
             if time.monotonic() < self._retry_s:
                 return
             await self._start(program, assignment, signature, https=https)
@@ -207,12 +250,12 @@ class HttpProxy:
             return
         servers = self._desired.servers
         self._unreachable = {key: each for key, each in self._unreachable.items() if servers.get(key) == each}
-        for service, now in counters.items():
-            before = self._counters.get(service, Counters(0, 0, 0, 0))
+        for pool, now in counters.items():
+            before = self._counters.get(pool, Counters(0, 0, 0, 0))
             if now.answered > before.answered:
-                self._unreachable.pop(service, None)
-            elif now.unconnected > before.unconnected and servers.get(service):
-                self._unreachable[service] = servers[service]
+                self._unreachable.pop(pool, None)
+            elif now.unconnected > before.unconnected and servers.get(pool):
+                self._unreachable[pool] = servers[pool]
         self._counters = counters
 
     async def _kill_current(self, error: OSError) -> None:
@@ -224,7 +267,7 @@ class HttpProxy:
     async def _start(self, program: str, assignment: Assignment, signature: str, *, https: bool) -> None:
         listeners, previous = assignment.listeners, self._current
         http_fds, https_fds = self._listen(listeners.http_port), self._listen(listeners.https_port) if https else []
-        fds = [*http_fds, *https_fds]
+        fds = [*http_fds, *https_fds, *([self._log_socket.fileno()] if self._log_socket else [])]
         _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         files = config.files(
             self._desired,
@@ -262,12 +305,21 @@ class HttpProxy:
             process.close()
         self._current, self._replaced = None, {}
         self._close_sockets(keep=())
+        await self._close_receiver()
         if self._directory.exists():
             for process in await asyncio.to_thread(HaproxyProcess.find_all, self._directory):
                 await process.kill()
             await asyncio.to_thread(shutil.rmtree, self._directory)
-        self._certificates = CertificateFiles(self._directory)
+        self._certificates, self._users = CertificateFiles(self._directory), UserFiles(self._directory)
         self._error, self._retry_s, self._counters, self._unreachable = "", 0.0, {}, {}
+
+    async def _close_receiver(self) -> None:
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            await receiver.close()
+        if self._log_socket is not None:
+            self._log_socket.close()
+            self._log_socket = None
 
     def _listen(self, port: int) -> list[int]:
         """The descriptors of a port's sockets. Raises Internal."""

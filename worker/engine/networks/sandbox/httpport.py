@@ -1,7 +1,7 @@
 """Lets the HTTP proxy reach a program that listens only on the address of its host name.
 
 That address is on the task's own network, while the proxy connects to the task's address on the ingress network. A rule
-in the task's namespace redirects those connections, only for the route's port, and only if nothing listens for them.
+in the task's namespace redirects those connections, only for the routes' ports, and only if nothing listens for them.
 """
 
 from __future__ import annotations
@@ -28,12 +28,13 @@ TABLE = "shoal_http_port"
 def rules(record: SandboxRecord) -> str:
     """The table; empty if the container needs none."""
     ingress = next((made for made in record.endpoints if made.ingress), None)
-    port = whole(ingress.driver_options.get(httplabels.PORT, "")) if ingress is not None else None
+    words = ingress.driver_options.get(httplabels.PORT, "").split(",") if ingress is not None else ()
+    ports = ", ".join(str(port) for word in words if (port := whole(word)))
     own = next((made.address for made in where_found(record.endpoints) if made.address), "")
-    if ingress is None or not port or own == ingress.address:
+    if ingress is None or not ports or own == ingress.address:
         return ""
     subnet = ip_network(f"{ingress.address}/{ingress.prefix_len}", strict=False)
-    from_proxy = f"ip saddr {subnet} ip daddr {quote.address(ingress.address)} tcp dport {port}"
+    from_proxy = f"ip saddr {subnet} ip daddr {quote.address(ingress.address)} tcp dport {{ {ports} }}"
     return "\n".join(
         (
             f"table ip {TABLE} {{",

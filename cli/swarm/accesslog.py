@@ -1,0 +1,63 @@
+"""Prints the access logs of the HTTP proxies, for `shoal logs --access` and `shoal http logs`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+
+from api.client.client import Client
+from api.client.responses import decode
+from api.errors import Unavailable
+from api.types.accesslog import AccessMessage, AccessRequest
+from base.text import human_size
+from cli import output
+
+_TASK_ID_CHARACTERS = 4
+
+
+def show(
+    client: Client,
+    services: Sequence[str],
+    *,
+    follow: bool,
+    tail: int | str | None,
+    since: str | None = None,
+    as_json: bool = False,
+) -> None:
+    """Without `services`, all requests. Raises Unavailable after the other nodes' lines if a node's are missing."""
+    missing = []
+    for lines in _lines(client, service=",".join(services), follow=follow, tail=tail, since=since):
+        texts = []
+        for line in lines:
+            message = decode(line, AccessMessage)
+            if message.request is None:
+                missing.append(message.node)
+                output.warn(f"requests of node {message.node} are missing: {message.missing}")
+            else:
+                texts.append(line.decode() if as_json else _text(message.node, message.request))
+        try:
+            sys.stdout.write("".join(f"{output.printable(text)}\n" for text in texts))
+            sys.stdout.flush()
+        except BrokenPipeError:  # as after `| head`
+            output.write(sys.stdout, "\n")
+            return
+    if missing:
+        raise Unavailable(f"the access log is incomplete without {', '.join(sorted(missing))}")
+
+
+def _lines(client: Client, **query: object) -> Iterator[list[bytes]]:
+    rest = b""
+    for data in client.stream("/swarm/http/logs", **query):
+        *lines, rest = (rest + data).split(b"\n")
+        yield lines
+
+
+def _text(node: str, request: AccessRequest) -> str:
+    seconds, _, fraction = request.time.removesuffix("Z").partition(".")
+    slot, dot, task_id = request.task.rpartition(".")
+    fields = (
+        f"{seconds}.{fraction[:3]:0<3}Z",
+        *(node, request.client, request.method, request.host + request.path, str(request.status or "")),
+        *(human_size(request.bytes), f"{request.duration_ms}ms", slot + dot + task_id[:_TASK_ID_CHARACTERS]),
+    )
+    return " ".join(field or "-" for field in fields) + (f" ({request.reason})" if request.reason else "")

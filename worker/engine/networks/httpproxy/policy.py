@@ -1,0 +1,242 @@
+"""The rules of a route with a policy, as the text of its backend. Pure.
+
+A request passes exactly one such backend, also if it goes through the frontend `once`. Before each check, the rules
+put its name into `txn.reason`, for the access log.
+
+Invariant: a user's text gets into the rules only if it matches a pattern without whitespace and quotes, or in Base64.
+The managers have validated it already. A policy that fails this second check serves no request.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from api.types.httpproxy import HttpPolicy
+from api.wire import httppolicy
+from api.wire.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, USER_PATTERN
+
+CHECKS_MAX: Final = 30
+"""Of passwords, for one client address in 10 s. A correct password is remembered, and counts once."""
+COMPRESSED_TYPES: Final = (
+    "text/html text/plain text/css text/csv text/xml text/javascript text/markdown image/svg+xml application/json "
+    "application/javascript application/xml application/xhtml+xml application/rss+xml application/atom+xml "
+    "application/ld+json application/manifest+json application/wasm"
+)
+"""Not `text/event-stream`, and nothing that is compressed already."""
+DEFAULT_PAGE: Final = (
+    b'<!doctype html>\n<html lang="en"><meta charset="utf-8"><title>Maintenance</title>\n'
+    b"<h1>Down for maintenance</h1><p>Please try again later.</p></html>\n"
+)
+LOGIN_TABLES: Final = """
+backend logins
+  stick-table type binary len 32 size 100k expire 5m
+backend checks
+  stick-table type ipv6 size 100k expire 20s store http_req_rate(10s)
+"""
+
+_SEPARATOR: Final = r"[/\\]|%(25)*(2f|5c)"
+_END_OF_SEGMENT: Final = rf"($|{_SEPARATOR}|[;#]|%(25)*([01].|2[03]|3[bf]))"
+PARENT_SEGMENT: Final = rf"({_SEPARATOR})([.]|%(25)*2e){{2}}{_END_OF_SEGMENT}|[\x00-\x20]"
+"""Whatever a program may read as `..`: it may decode the path repeatedly, take a backslash for a slash, cut off
+parameters, or drop white space."""
+_PARAMETERS: Final = r"(;|%(25)*3b)[^/]*+"
+_BETWEEN_SEGMENTS: Final = rf"({_SEPARATOR}|{_PARAMETERS}|([.]|%(25)*2e)(?={_END_OF_SEGMENT})|%(25)*([01].|20))++"
+_CLIENT: Final = "var(txn.client),ipmask(32,64)"
+"""An IPv6 client has a whole subnet."""
+
+
+class Subject(NamedTuple):
+    """What the rules of a route depend on."""
+
+    policy: HttpPolicy
+    paths: tuple[str, ...]
+    origin: str
+    """The route's scheme and port around `{}`."""
+    users: str
+    """Empty if this node does not have them."""
+    page: bytes
+    protected: tuple[tuple[str, str], ...]
+    """(host, prefix) of the routes with access control that are below this one."""
+
+
+class Rules(NamedTuple):
+    text: str
+    userlist: str = ""
+    """A section that `text` refers to."""
+    page: bytes = b""
+    """The content of `page_file`."""
+    forward_auth: bool = False
+
+
+def page_file(page: bytes) -> str:
+    return f"page-{hashlib.sha256(page).hexdigest()[:16]}.html"
+
+
+@lru_cache(maxsize=4096)
+def rules(subject: Subject) -> Rules:
+    policy = subject.policy
+    page = subject.page[: httppolicy.PAGE_BYTES_MAX] or DEFAULT_PAGE * policy.maintenance
+    name = f"users-{hashlib.sha256(subject.users.encode()).hexdigest()[:16]}"
+    try:
+        lines = [
+            *_allow(policy.allow),
+            *_confine(subject.protected),
+            *_limit_rate(policy),
+            *_redirect(policy.redirect, subject.origin),
+            *_maintenance(policy, page),
+            *_basic_auth(policy, name if subject.users else ""),
+            *_forward_auth(policy),
+            *_limit_body(policy.body_limit),
+            "http-request unset-var(txn.reason)",
+            *_strip(subject.paths if policy.strip_prefix else ()),
+            *_response(policy),
+        ]
+        return Rules(_indented(lines), _userlist(name, subject.users), page, policy.forward_auth is not None)
+    except ValueError:
+        return Rules(_indented(_refuse("invalid", 503, "the route is invalid")))
+
+
+def _indented(lines: Iterator[str] | Sequence[str]) -> str:
+    return "".join(f"  {line}\n" for line in lines)
+
+
+def _valid(pattern: re.Pattern[str], text: str) -> str:
+    if not pattern.fullmatch(text):
+        raise ValueError("invalid policy")
+    return text
+
+
+def _data(text: str) -> str:
+    """A sample expression with this value."""
+    if not (text.isascii() and text.isprintable()):
+        raise ValueError("invalid policy")
+    return f"str({base64.b64encode(text.encode()).decode()}),b64dec"
+
+
+def _reason(name: str) -> str:
+    return f"http-request set-var(txn.reason) str({name})"
+
+
+def _refuse(reason: str, status: int, message: str, rest: str = "") -> Iterator[str]:
+    yield _reason(reason)
+    yield f'http-request return status {status} content-type text/plain string "{message}\\n" {rest}'
+
+
+def _allow(subnets: Sequence[str]) -> Iterator[str]:
+    if subnets:
+        yield from (f"acl allowed var(txn.client) -m ip {httppolicy.subnet(each)}" for each in subnets)
+        yield from _refuse("allow", 403, "your address is not allowed", "unless allowed")
+
+
+def _confine(protected: Sequence[tuple[str, str]]) -> Iterator[str]:
+    """A program may read `/%61dmin`, `/ADMIN` or `/a/../admin` as `/admin`. A pattern must match for the request to
+    pass, so one that exceeds a limit of PCRE refuses it."""
+    for host, prefix in protected:
+        segments = (_spellings(segment) for segment in prefix.strip("/").split("/"))
+        below = "".join(_BETWEEN_SEGMENTS + each for each in segments) + _END_OF_SEGMENT
+        on_host = f"-m end {host[1:]}" if host.startswith("*") else f"-m str {host}"
+        clear = f"path -i -m reg '^(?!{below})(?!.*?({PARENT_SEGMENT}))'"
+        yield from _refuse("path", 400, "the path is ambiguous", f"if {{ var(txn.host) {on_host} }} !{{ {clear} }}")
+
+
+def _spellings(segment: str) -> str:
+    return "".join(f"([{each}]|%(25)*({ord(each.lower()):x}|{ord(each.upper()):x}))" for each in segment)
+
+
+def _limit_rate(policy: HttpPolicy) -> Iterator[str]:
+    """Refused requests do not count, so a client that is too fast still gets its share."""
+    if (limit := policy.rate_limit) is not None:
+        yield f"stick-table type ipv6 size 100k expire {2 * limit.period_s}s store gpc0_rate({limit.period_s}s)"
+        yield f"http-request track-sc0 {_CLIENT}"
+        rest = f"hdr Retry-After {limit.period_s} if {{ sc0_gpc0_rate ge {limit.requests} }}"
+        yield from _refuse("rate-limit", 429, "too many requests", rest)
+        yield "http-request sc-inc-gpc0(0)"
+
+
+def _redirect(host: str, origin: str) -> Iterator[str]:
+    if host:
+        location = origin.format(_valid(HOST_PATTERN, host))
+        yield _reason("redirect")
+        yield f"http-request redirect code 308 location {location}%[pathq] unless {{ var(txn.host) -m str {host} }}"
+
+
+def _maintenance(policy: HttpPolicy, page: bytes) -> Iterator[str]:
+    response = f'status 503 content-type "text/html; charset=utf-8" file {page_file(page)} hdr Cache-Control no-store'
+    if policy.maintenance:
+        yield _reason("maintenance")
+        yield f"http-request return {response} if TRUE"
+    elif page:
+        yield f"http-error {response}"
+
+
+def _userlist(name: str, users: str) -> str:
+    lines = (_valid(USER_PATTERN, line).partition(":") for line in users.splitlines())
+    return users and f"\nuserlist {name}\n" + _indented(
+        [f"user {user} password '{hashed}'" for user, _, hashed in lines]
+    )
+
+
+def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
+    if not policy.users_secret:
+        return
+    if not userlist:
+        yield from _refuse("no-users", 503, "authentication is not available", "if TRUE")
+        return
+    yield "acl login var(req.login) -m found"
+    yield "acl known var(req.login),in_table(logins) -m bool"
+    yield f"http-request set-var(req.login) req.fhdr(authorization,1),concat({userlist}),sha2(256)"
+    yield f"http-request track-sc1 {_CLIENT} table checks if login !known"
+    rest = f"hdr Retry-After 10 if {{ sc1_http_req_rate gt {CHECKS_MAX} }}"
+    yield from _refuse("logins", 429, "too many attempts to log in", rest)
+    challenge = """hdr WWW-Authenticate 'Basic realm="Restricted", charset="UTF-8"'"""
+    rest = f"{challenge} unless known || {{ http_auth({userlist}) }}"
+    yield from _refuse("basic-auth", 401, "authentication is required", rest)
+    yield "http-request track-sc2 var(req.login) table logins"
+
+
+def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
+    """HAProxy continues with the next rule if a Lua action fails."""
+    if policy.removed_headers:  # CGI programs cannot tell an underscore from a hyphen
+        names = (_valid(HEADER_PATTERN, each).lower().replace("-", "[-_.]") for each in policy.removed_headers)
+        yield f"http-request del-header '^({'|'.join(names)})$' -m reg"
+    if (target := policy.forward_auth) is not None:
+        copied = ",".join(_valid(HEADER_PATTERN, each).lower() for each in policy.identity_headers)
+        yield f"http-request set-var(req.auth_path) {_data(target.path)}"
+        yield _reason("forward-auth")
+        yield f"http-request lua.forward_auth {_valid(SERVICE_PATTERN, target.service)} ,{copied}"
+        yield from _refuse("no-auth", 503, "authentication is not available", "unless { var(req.authorized) -m bool }")
+
+
+def _limit_body(limit: int) -> Iterator[str]:
+    """HAProxy cannot count a body while it passes, but it holds a client to the declared length."""
+    if limit:
+        yield "acl declared req.hdr(content-length) -m found"
+        yield "acl chunked req.hdr(transfer-encoding) -m found"
+        rest = f"if {{ req.hdr_val(content-length) gt {limit} }}"
+        yield from _refuse("body-limit", 413, "the request is too large", rest)
+        yield "acl upgrade req.hdr(upgrade) -m found"
+        yield "http-request wait-for-body time 30s at-least 1 unless declared || chunked || upgrade"
+        rest = "if !declared { req.body_len gt 0 } || chunked"
+        yield from _refuse("no-length", 411, "the request needs a Content-Length", rest)
+
+
+def _strip(paths: Sequence[str]) -> Iterator[str]:
+    prefixes = sorted((path.rstrip("/").replace(".", "[.]") for path in paths if path != "/"), key=len, reverse=True)
+    if prefixes:
+        yield "acl prefixed var(txn.route),field(6,|) -m reg '^/.'"
+        yield "http-request set-header X-Forwarded-Prefix %[var(txn.route),field(6,|),rtrim(/)] if prefixed"
+        yield rf"http-request replace-path '^(?:{'|'.join(prefixes)})(?:/|$)(.*)' '/\1' if prefixed"
+
+
+def _response(policy: HttpPolicy) -> Iterator[str]:
+    for name, value in policy.headers:
+        action = f"set-header {name} %[{_data(value)}]" if value else f"del-header {name}"
+        yield _valid(HEADER_PATTERN, name) and f"http-after-response {action}"
+    if policy.compress:
+        yield "compression algo gzip"
+        yield f"compression type {COMPRESSED_TYPES}"
