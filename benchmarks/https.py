@@ -1,8 +1,8 @@
 """Shoal's HTTP proxy beside Traefik (conda-forge) and Caddy (Debian), on one lab.
 
 The proxies run on m1, and a backend that returns a fixed response runs on w1. wrk runs on a third host and takes turns
-between the proxies. Each proxy has an ECDSA P-256 certificate and its default settings otherwise. Caddy has a fixed
-configuration, so it takes no part in the rows about routes.
+between the proxies. Each proxy has an ECDSA P-256 certificate, writes an access log to a file, and has its default
+settings otherwise. Caddy has a fixed configuration, so it takes no part in the rows about routes.
 """
 
 import contextlib
@@ -25,6 +25,7 @@ from lab import cgroups, swarm
 from lab.engines import SOCKETS
 from lab.lab import Lab, running
 from lab.paths import HTTP_TOOLS, LabError, run_dir
+from lab.state import Distance
 from lab.unixhttp import ask
 from lab.wait import until
 from manager.httpproxy import x509
@@ -40,12 +41,27 @@ BACKEND = """
 global
   nbthread 1
   maxconn 2000
+  lua-load {files}/sink.lua
 frontend backend
   mode http
   timeout client 1m
+  option http-buffer-request
   bind :80
+  http-request use-service lua.sink if {{ path /upload }}
   http-request return status 200 content-type text/plain string hello
 """
+SINK = """
+core.register_service("sink", "http", function(applet)
+  local size = 0
+  while size < applet.length do size = size + #applet:receive(math.min(65536, applet.length - size)) end
+  applet:set_status(200)
+  applet:start_response()
+  applet:send(tostring(size))
+end)
+"""
+POST = 'wrk.method = "POST"; wrk.body = string.rep("x", 1000)'
+UPLOAD_BYTES = 10_000_000
+ROUND_TRIP_MS = 50
 
 
 class Bench:
@@ -62,11 +78,15 @@ class Bench:
             hosts.write(f"{self.lab.host('m1').address} {HOST}\n")
         pem = self.files / "site.pem"
         pem.write_bytes(x509.issue(HOST, *self.ca, time.time_ns()).pem)
-        (self.files / "backend.cfg").write_text(BACKEND)
+        (self.files / "backend.cfg").write_text(BACKEND.format(files=self.files))
+        (self.files / "sink.lua").write_text(SINK)
+        (self.files / "post.lua").write_text(POST)
         default = {"defaultCertificate": {"certFile": str(pem), "keyFile": str(pem)}}
         (self.files / "traefik.d").mkdir()
         (self.files / "traefik.d/tls.yaml").write_text(json.dumps({"tls": {"stores": {"default": default}}}))
-        site = f"{HOST}:9443 {{\ntls {pem} {pem}\nreverse_proxy backend:80\n}}\n"
+        site = (
+            f"{HOST}:9443 {{\ntls {pem} {pem}\nreverse_proxy backend:80\nlog {{\noutput file /tmp/access.log\n}}\n}}\n"
+        )
         (self.files / "Caddyfile").write_text("{\nadmin off\nauto_https off\n}\n" + site)
         labels = [f"--label={name}={value}" for name, value in _labels("backend", HOST).items()]
         self.create("backend", "w1", labels, f"{HTTP_TOOLS}/haproxy", "-f", f"{self.files}/backend.cfg")
@@ -78,6 +98,7 @@ class Bench:
             f"{self.files}/traefik",
             "--global.checknewversion=false",
             "--global.sendanonymoususage=false",
+            "--accesslog.filepath=/tmp/access.log",
             "--entrypoints.web.address=:8443",
             "--entrypoints.web.http.tls=true",
             "--providers.swarm.exposedbydefault=false",
@@ -140,22 +161,40 @@ class Bench:
         return found
 
     def cpu_s(self, proxy: str) -> float:
-        fields = [(process / "stat").read_text().rpartition(")")[2].split() for process in self.processes(proxy)]
+        """Shoal's includes its daemon, which writes the access log."""
+        daemon = self.lab.host("m1").daemon
+        processes = self.processes(proxy) + ([Path(f"/proc/{daemon.pid}")] if daemon and proxy == "shoal" else [])
+        fields = [(process / "stat").read_text().rpartition(")")[2].split() for process in processes]
         return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
-    def measure_requests(self, proxy: str, routes: str, seconds: int) -> None:
+    def measure_requests(self, proxy: str, method: str, routes: str, seconds: int) -> None:
         before_s = self.cpu_s(proxy)
-        wrk = (str(HTTP_TOOLS / "wrk"), "-t1", "-c32", f"-d{seconds}s", f"https://{HOST}:{PORTS[proxy]}/")
+        script = ("-s", str(self.files / "post.lua")) if method == "POST" else ()
+        wrk = (str(HTTP_TOOLS / "wrk"), "-t1", "-c32", f"-d{seconds}s", *script, f"https://{HOST}:{PORTS[proxy]}/")
         output = self.lab.run("registry", *wrk, timeout_s=seconds + 60).stdout
         found = re.search(r"(\d+) requests in.*Requests/sec:\s*([\d.]+)", output, re.DOTALL)
         if found is None or "Non-2xx" in output or "Socket errors" in output:
             raise LabError(f"requests to {proxy} failed:\n{output}")
-        self.figures[f"requests per second, {routes}"][proxy].append(float(found[2]))
+        self.figures[f"{method} requests per second, {routes}"][proxy].append(float(found[2]))
         cpu_us = (self.cpu_s(proxy) - before_s) * 1e6 / int(found[1])
-        self.figures[f"CPU microseconds per request, {routes}"][proxy].append(cpu_us)
+        self.figures[f"CPU microseconds per {method}, {routes}"][proxy].append(cpu_us)
         lines = [line for each in self.processes(proxy) for line in (each / "status").read_text().splitlines()]
         memory_kb = sum(int(line.split()[1]) for line in lines if line.startswith("VmRSS:"))
         self.figures[f"resident MB under load, {routes}"][proxy].append(memory_kb / 1024)
+
+    def measure_uploads(self, turns: int) -> None:
+        """With curl over HTTP/2. The client's host is halfway between sites."""
+        upload = self.files / "upload"
+        upload.write_bytes(bytes(UPLOAD_BYTES))
+        self.lab.apart([["m1", "w1"]], Distance(round_trip_ms=2 * ROUND_TRIP_MS))
+        for proxy in tuple(PORTS) * turns:
+            url = f"https://{HOST}:{PORTS[proxy]}/upload"
+            curl = ("curl", "-qsk", "--noproxy", "*", "--http2", "-w", " %{time_total}", "-T", str(upload), url)
+            size, _, seconds = self.lab.run("registry", *curl, timeout_s=120).stdout.rpartition(" ")
+            if size != str(UPLOAD_BYTES):
+                raise LabError(f"the upload through {proxy} failed: {size}")
+            self.figures[f"seconds to upload 10 MB at a round trip of {ROUND_TRIP_MS} ms"][proxy].append(float(seconds))
+        self.lab.apart([])
 
     def measure_new_routes(self, routes: str, turns: int) -> None:
         """From the request that gives the running backend another host name to the first response for that name. The
@@ -230,9 +269,12 @@ def run(*, turns: int, seconds: int, routes: int) -> None:
                 if title != "1 route":
                     bench.add_routes(routes - 1)
                 print(f"{title}: load average {os.getloadavg()[0]:.1f}", file=sys.stderr)
-                for proxy in proxies * turns:
-                    bench.measure_requests(proxy, title, seconds)
+                for method in ("GET", "POST") if title == "1 route" else ("GET",):
+                    for proxy in proxies * turns:
+                        bench.measure_requests(proxy, method, title, seconds)
+                if title == "1 route":
+                    bench.measure_uploads(turns)
                 bench.measure_new_routes(title, turns)
     for row, samples in bench.figures.items():
-        print(f"{row:<50}", *(f"{proxy} {statistics.median(each):9.2f} " for proxy, each in samples.items()))
+        print(f"{row:<52}", *(f"{proxy} {statistics.median(each):9.2f} " for proxy, each in samples.items()))
     print(keep("https", {"versions": versions, "seconds": seconds, "samples": bench.figures}))

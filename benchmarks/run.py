@@ -31,7 +31,7 @@ def main() -> int:
     outage.add_argument("--turns", type=int, default=3, help="of each event and engine (default 3)")
     outage.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
     outage.add_argument("--only", default="", help="a part of an event's name")
-    https = commands.add_parser("https", help="the HTTP proxy beside Traefik and Caddy: requests, memory, new routes")
+    https = commands.add_parser("https", help="the HTTP proxy beside Traefik and Caddy: requests, uploads, new routes")
     https.add_argument("--turns", type=int, default=3, help="of each proxy (default 3)")
     https.add_argument("--seconds", type=int, default=5, help="of each load (default 5)")
     https.add_argument("--routes", type=int, default=500, help="in the second half (default 500)")
