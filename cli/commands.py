@@ -38,6 +38,8 @@ class Command(NamedTuple):
 GROUPS: Final = {
     "Stacks and services": {
         "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
+        "history": Command("list a stack's deployments, and show what they changed", "swarm.deploy.history:main"),
+        "rollback": Command("return a whole stack to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
         "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),
         "promote": Command("update all tasks of a service to its canary", "swarm.status:promote"),

@@ -107,6 +107,8 @@ class ServiceReport(Api, kw_only=True):
     volumes: VolumesReport | None
     waiting: list[WaitReport]
     leaving: list[WaitReport]
+    completed_tasks: int = 0
+    """Of a job."""
     problems: list[Problem]
     http: RouteReport | None = None
 

@@ -113,3 +113,5 @@ class StackHistory(Api, kw_only=True):
     lock: LockView | None = None
     revisions: list[RevisionView] = []
     """The oldest first."""
+    present: list[ServiceSpec] = []
+    """The stack's services now, in the form of a revision. Only on request."""

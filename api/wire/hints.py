@@ -11,6 +11,7 @@ from typing import Final
 
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
+from api.types.stacks import STACK_LABEL
 from api.types.swarm import Resources
 from api.wire import publishing
 
@@ -84,6 +85,8 @@ def _image(task: Task) -> str:
     if task.spec.pinned_image is not None:
         return f"start a node that has the image, and upgrade shoald on older nodes; or {again}"
     login = f"docker service update --with-registry-auth {service}"
+    if STACK_LABEL in task.labels:
+        login = "deploy the stack with --with-registry-auth"
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 

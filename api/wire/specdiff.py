@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from api.types.swarm import PinnedImage, ServiceSpec
+from api.types.swarm import DIRECTORY, PinnedImage, ServiceSpec
 
 SHOWN_MAX: Final = 100
 """Characters of a value."""
@@ -69,6 +69,8 @@ def _entries(spec: ServiceSpec) -> dict[str, Any]:
 def _reference(reference: dict[str, Any], kind: str) -> str:
     file = reference["File"]
     name = reference.get(f"{kind.removesuffix('s')}Name")
+    if file.get("Mode") == DIRECTORY:
+        return f"{name} (directory)"
     return f"{name} ({file.get('UID')}:{file.get('GID')} {file.get('Mode', 0):04o})"
 
 

@@ -93,10 +93,16 @@ def _note_cell(report: ServiceReport) -> str:
     return text if len(text) <= NOTE_MAX else text[: NOTE_MAX - 3] + "..."
 
 
+def _tasks_cell(report: ServiceReport) -> str:
+    if report.completed_tasks and not report.running_tasks:
+        return f"{report.completed_tasks}/{max(report.desired_tasks, report.completed_tasks)} completed"
+    return f"{report.running_tasks}/{report.desired_tasks}"
+
+
 COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("NAME", lambda report: report.name),
     ("MODE", lambda report: report.mode),
-    ("TASKS", lambda report: f"{report.running_tasks}/{report.desired_tasks}"),
+    ("TASKS", _tasks_cell),
     ("ROLLOUT", lambda report: report.rollout.state if report.rollout else ""),
     ("CANARY", _canary_cell),
     ("NEXT RUN", lambda report: moment(report.schedule.next_run) or "none" if report.schedule else ""),

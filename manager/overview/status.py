@@ -65,6 +65,7 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
         name=service.spec.name,
         mode=service.spec.mode.name,
         running_tasks=counts.running_tasks,
+        completed_tasks=counts.completed_tasks,
         desired_tasks=counts.desired_tasks,
         rollout=_rollout(service, tasks),
         canary=_canary(service, tasks),

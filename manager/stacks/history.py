@@ -12,6 +12,8 @@ from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, Result, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
+from manager.autoscaler.decide import SCALE
+from manager.cron.schedule import SCHEDULE
 from manager.store.tables import encode
 from manager.store.view import View
 
@@ -56,8 +58,8 @@ def with_services(revision: StackRevision, services: Sequence[ServiceSpec]) -> S
 
 
 def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevision]) -> bool:
-    """Whether other commands have created or changed the services, apart from scaling and restarts. What a failed
-    deployment has left is not worth returning to."""
+    """Whether other commands have created or changed the services, apart from restarts and the swarm's own
+    scaling. What a failed deployment has left is not worth returning to."""
     if not services or not revisions:
         return bool(services)
     last = revisions[-1]
@@ -65,7 +67,8 @@ def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevi
 
 
 def _unscaled(spec: ServiceSpec) -> ServiceSpec:
-    return replace(spec, mode=ServiceMode(), task_template=replace(spec.task_template, force_update=0))
+    mode = ServiceMode() if SCALE in spec.labels or SCHEDULE in spec.labels else spec.mode
+    return replace(spec, mode=mode, task_template=replace(spec.task_template, force_update=0))
 
 
 def changed(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:

@@ -24,8 +24,10 @@ from lab.paths import ROOT, LabError
 from lab.unixhttp import ask
 from lab.wait import until
 from tests.e2e.client import Today
+from tests.integration.shoald import Api
 from tests.site.client import HOST, Client
 from tests.site.results import Run, since_last_failure
+from tests.support.deploy import Project
 from tests.support.https import Pebble, shoald
 
 T = TypeVar("T")
@@ -34,7 +36,7 @@ STACK = Path(__file__).parent / "stack"
 MANAGERS = ("m1", "m2", "m3")
 WORKERS = ("w1", "w2")
 NODES = MANAGERS + WORKERS
-APP, DATABASE, PROXY = "site_app", "site_db", "site_proxy"
+APP, DATABASE, PROXY, WORKER = "site_app", "site_db", "site_proxy", "site_worker"
 BUILTIN = "builtin"
 """In the place of a proxy's name: Shoal's own HTTP proxy."""
 DEADLINE_S = 180.0
@@ -87,6 +89,14 @@ class Site:
     def docker(self, *args: str, stdin: str = "", node: str | None = None) -> str:
         """Run the docker CLI against a node; by default against a manager that no fault affects."""
         return StackCLI(self.lab.socket(node or self._manager)).ok(*args, stdin=stdin, timeout_s=DEADLINE_S)
+
+    def shoal(self, *words: str) -> str:
+        """Run a command as on an operator's machine, in the directory of the stack's files."""
+        with tempfile.TemporaryDirectory() as home:
+            project = Project(Api(self.lab.socket(self._manager)), Path(home))
+            project.directory = STACK
+            project.environment["REGISTRY"] = MIRROR.removeprefix("http://")
+            return project.command(*words)
 
     def avoid(self, node: str) -> None:
         """Send requests and commands through other nodes, as a load balancer and an operator would."""

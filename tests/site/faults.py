@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.site.client import HOST
-from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, Site
+from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, PROXY, WORKER, Site
 from tests.site.results import Limit
 from tests.support import background
 from tests.support.https import shoald, wait_served
@@ -27,6 +27,8 @@ class Fault:
     apply: Callable[[Site], None]
     limit: Limit
     full_only: bool = False
+    proxy: str = ""
+    """The only proxy with which it runs."""
 
 
 def rolling_update(site: Site) -> None:
@@ -43,6 +45,25 @@ def rolling_update(site: Site) -> None:
 def failed_update(site: Site) -> None:
     site.docker("service", "update", "--detach", "--env-add", "VERSION=broken", APP)
     site.wait(lambda: site.update_state(APP) == "rollback_completed", "the rollback to complete")
+
+
+def undo_bad_release(site: Site) -> None:
+    """The release is healthy, so only the operator can tell that it is bad."""
+
+    def containers() -> dict[str, list[object]]:
+        return {name: [task["Spec"]["ContainerSpec"] for task in site.tasks(name)] for name in (APP, PROXY, WORKER)}
+
+    before, (database,), good = containers(), site.tasks(DATABASE), site.version
+    site.shoal(
+        "deploy", "-f", "site.yaml", "-f", "nginx.yaml", "-f", "bad-release.yaml", "site", "app", "proxy", "worker"
+    )
+    site.version = "bad"
+    site.wait_serving()
+    assert all("VERSION=bad" in each["Env"] for specs in containers().values() for each in specs)
+    site.shoal("rollback", "site")
+    site.version = good
+    assert containers() == before
+    assert [task["ID"] for task in site.tasks(DATABASE)] == [database["ID"]]
 
 
 def drain_worker(site: Site) -> None:
@@ -195,6 +216,7 @@ DATABASE_DOWN = Limit(outage_s=120)
 FAULTS = (
     Fault("rolling update", rolling_update, NO_FAILURE),
     Fault("failed update", failed_update, NO_FAILURE),
+    Fault("rollback of a bad release of three services", undo_bad_release, NO_FAILURE, proxy="nginx"),
     Fault("a random background task fails", fail_background_tasks, NO_FAILURE),
     Fault("drain of a worker", drain_worker, NO_FAILURE),
     Fault("reboot of a worker", reboot_worker, NO_FAILURE),

@@ -36,7 +36,7 @@ def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str]) -> None:
-    faults = [fault for fault in faults if re.search(ONLY, fault.name)]
+    faults = [fault for fault in faults if re.search(ONLY, fault.name) and fault.proxy in ("", proxy)]
     assert faults, f"no fault of this form matches SHOAL_SITE_FAULTS={ONLY}"
     images.build_missing(image_names(proxy))
     periods: list[tuple[Fault, float, float]] = []

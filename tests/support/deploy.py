@@ -2,16 +2,31 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import subprocess
 import sys
-from collections.abc import Mapping
+import tempfile
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from lab.paths import newer
+from lab.paths import NEWER, newer
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 
 SHOALD = str(Path(sys.executable).with_name("shoald"))
+
+
+@contextlib.contextmanager
+def docker_with_compose() -> Iterator[Path]:
+    """A directory for the PATH, whose `docker` finds Compose for any user and without a home directory."""
+    with tempfile.TemporaryDirectory() as name:
+        (directory := Path(name)).chmod(0o755)
+        plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
+        (directory / "config.json").write_text(json.dumps(plugins))
+        (directory / "docker").write_text(f'#!/bin/sh\nDOCKER_CONFIG={directory} exec {newer("docker")} "$@"\n')
+        (directory / "docker").chmod(0o755)
+        yield directory
 
 
 class Project:
@@ -40,8 +55,11 @@ class Project:
         )
 
     def deploy(self, *words: str, status: int = 0) -> str:
+        return self.command("deploy", *words, status=status)
+
+    def command(self, *words: str, status: int = 0) -> str:
         """Its stdout, then its stderr."""
-        done = self.shoald("deploy", *words)
+        done = self.shoald(*words)
         output = (done.stdout + done.stderr).decode()
         assert done.returncode == status, output
         assert "Traceback" not in output, output

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.errors import InvalidArgument
 from api.server.backends import ImagePinner
 from api.server.http import Route, empty, flag, read_json, reply, text
 from api.types.stacks import LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
@@ -71,5 +73,6 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
 async def _pinned(images: ImagePinner, spec: ServiceSpec) -> ServiceSpec:
     """Only the manager chooses pins, whatever the client has sent."""
     if IMAGE_ID_LABEL in spec.task_template.container_spec.labels:
-        return (await images.pin(spec, None, "", local=True))[0]
+        with suppress(InvalidArgument):  # the label may be older than the service's image
+            return (await images.pin(spec, None, "", local=True))[0]
     return replace(spec, task_template=replace(spec.task_template, pinned_image=None))

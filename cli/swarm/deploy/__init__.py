@@ -1,7 +1,10 @@
 """`shoald deploy`: from a Compose file to a running stack (docs/deploying.md).
 
 `compose.py` runs `docker compose`. `stack.py` translates its output into specs, with `service.py`, `container.py` and
-`mounts.py`; `document.py` reports every key that they did not read. `images.py` chooses image references, `changes.py`
-compares the specs with the swarm, `rollout.py` applies the changes and follows them, and `progress.py` decides when a
-service is ready or has failed.
+`mounts.py`; `document.py` reports every key that they did not read. `images.py` chooses image references. For a
+rollback, `revert.py` makes the specs from a revision instead.
+
+`deployment.py` has the steps from there on, under the lock of `lock.py`: `changes.py` compares the specs with the
+swarm, `rollout.py` applies the changes and follows them, and `progress.py` decides when a service is ready or has
+failed.
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -24,10 +24,10 @@ REPOSITORY: Final = "shoal-build"
 
 @contextlib.contextmanager
 def built(
-    client: Client, project: Project, stack: str, services: Mapping[str, Any], *, pull: bool, dry_run: bool
+    client: Client, project: Project, stack: str, services: Mapping[str, Any], options: Sequence[str], *, dry_run: bool
 ) -> Iterator[dict[str, str]]:
-    """`services`: as in the file. Yields the private name for each image's name with its tag. Raises
-    InvalidArgument if a build fails."""
+    """`services`: as in the file. `options`: of `docker compose build`. Yields the private name for each image's name
+    with its tag. Raises InvalidArgument if a build fails."""
     token, private, changes = secrets.token_hex(6), dict[str, str](), {}
     for name, service in services.items():
         if service.get("build") is None:
@@ -40,7 +40,7 @@ def built(
             changes[name] = json.dumps({"build": {"tags": [own]}})
     try:
         if changes:
-            project.build(changes, pull=pull)
+            project.build(changes, options)
         yield private
     finally:
         for name in private.values():

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -13,24 +14,34 @@ from api.errors import InvalidArgument, NotFound, ShoalError
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import ServiceCreated, SpecView
+from api.types.swarm_views import SpecView
 from api.wire.specdiff import differences
-from cli.swarm.deploy.model import SOURCE, STACK, File, Stack
+from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
+from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Deployed
 
 
 class Changes:
     """The constructor only reads. Raises InvalidArgument for a missing external object."""
 
-    def __init__(self, client: Client, stack: Stack, current: Mapping[str, Deployed], *, prune: bool) -> None:
+    def __init__(
+        self,
+        client: Client,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        removed: Sequence[str],
+        removed_last: Sequence[str] = (),
+    ) -> None:
+        """`removed`: the services to remove before the rollout; `removed_last`: after it."""
         self._client, self.stack, self.current = client, stack, current
         self.notes: list[str] = []
         self.networks = self._missing_networks()
         self._ids: dict[tuple[str, str], str] = {}
         self.files = self._missing_files()
-        orphans = sorted(current.keys() - {each.spec.name for each in stack.services})
-        self.removed = [current[name] for name in orphans] if prune else []
-        self.notes += [f"{name}: is not in the file; --prune removes it" for name in orphans if not prune]
+        self._removed, self.removed_last = removed, removed_last
+        self.removed_names = [*removed, *removed_last]
+        self.lines: list[str] = []
+        """After `check`: the plan."""
         self.changed: set[str] = set()
         """After `check`: the services to create or update."""
 
@@ -44,30 +55,44 @@ class Changes:
                 )
         for name in self.stack.external_networks:
             if name not in found:
-                raise InvalidArgument(
-                    f"the external network {name} does not exist: create it with docker network create -d overlay"
-                )
+                raise self._missing("network", name, " -d overlay")
         for network in self.stack.networks:
             if network.name in found and _differs(network, found[network.name]):
                 self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")
-        return [each for each in self.stack.networks if each.name not in found]
+        # As under Compose, `docker run --network` works. Compose's output does not tell false from the default.
+        missing = (each for each in self.stack.networks if each.name not in found)
+        return [replace(each, attachable=each.attachable or each.driver == "overlay") for each in missing]
 
     def _missing_files(self) -> list[File]:
         missing = []
         for file in self.stack.files:
             name = file.spec.name
-            listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [name]})
-            known = next((each.id for each in listed if each.spec["Name"] == name), "")
+            known = self._file_id(file)
             if not known and file.external:
-                raise InvalidArgument(
-                    f"the external {file.kind} {name} does not exist: create it with docker {file.kind} create"
-                )
+                raise self._missing(file.kind, name)
             self._ids[file.kind, name] = known or f"new-{file.kind}-{name}"
             missing += [] if known else [file]
         return missing
 
-    def spec(self, wanted: ServiceSpec) -> ServiceSpec:
+    def _file_id(self, file: File) -> str | None:
+        listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
+        return next((each.id for each in listed if each.spec["Name"] == file.spec.name), None)
+
+    def _missing(self, kind: str, name: str, options: str = "") -> InvalidArgument:
+        if self.stack.is_rollback:
+            return InvalidArgument(
+                f"cannot roll back: the {kind} {name} has been removed. Deploy from the Compose file"
+            )
+        return InvalidArgument(
+            f"the external {kind} {name} does not exist: create it with docker {kind} create{options}"
+        )
+
+    def changed_specs(self) -> list[ServiceSpec]:
+        return [self.spec(each) for each in self.stack.services if each.spec.name in self.changed]
+
+    def spec(self, service: StackService) -> ServiceSpec:
         """With the IDs of secrets and configs, and with what the file leaves to the swarm."""
+        wanted = service.spec
         task, container = wanted.task_template, wanted.task_template.container_spec
         container = replace(
             container,
@@ -77,16 +102,18 @@ class Changes:
         spec = replace(wanted, task_template=replace(task, container_spec=container))
         if (current := self.current.get(wanted.name)) is None:
             return spec
-        task = replace(spec.task_template, force_update=current.spec.task_template.force_update)
+        task = replace(spec.task_template, force_update=current.spec.task_template.force_update + service.force)
         scaled = spec.mode.replicated is not None and spec.mode.replicated.replicas is None
         mode = current.spec.mode if scaled and current.spec.mode.replicated is not None else spec.mode
         return replace(spec, task_template=task, mode=mode)
 
-    def check(self, *, show_values: bool) -> tuple[list[str], list[str]]:
-        """The plan's lines, and what the manager would refuse."""
+    def check(self, *, show_values: bool) -> list[str]:
+        """Returns what the manager would refuse."""
         planned = list(self._planned())
         results = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
-        lines, refusals = [], []
+        if self._restart_dependents(results):
+            return self.check(show_values=show_values)
+        lines, refusals = self.lines, []
         for change, result in zip(planned, results, strict=True):
             what = f"{change.kind.removesuffix('s')} {result.name}"
             self.notes += [f"{result.name}: {warning}" for warning in result.warnings]
@@ -101,54 +128,87 @@ class Changes:
                 self.changed.add(result.name)
             lines.append(f"{change.verb} {what}" + (f": {_effect(result.effect)}" if change.verb == "update" else ""))
             lines += changed
-        return lines, refusals
+        return refusals
+
+    def _restart_dependents(self, results: Sequence[PlannedResult]) -> bool:
+        """For `restart: true` in `depends_on`. Returns whether the plan has changed."""
+        replaced = {each.name for each in results if each.before and each.after and _replaces(each.before, each.after)}
+        others = (each for each in self.stack.services if each.spec.name not in replaced and not each.force)
+        dependents = [each for each in others if replaced & set(each.restarts_with) and not each.spec.mode.is_job]
+        for each in dependents:
+            each.force = True
+        return bool(dependents)
 
     def _planned(self) -> Iterator[PlannedChange]:
-        for removed in self.removed:
-            yield PlannedChange(verb="remove", kind="services", ref=removed.id)
+        yield from (PlannedChange(verb="remove", kind="services", ref=self.current[name].id) for name in self._removed)
         for network in self.networks:
             yield PlannedChange(verb="create", kind="networks", body=msgspec.to_builtins(network))
         for file in self.files:
             ref, body = self._ids[file.kind, file.spec.name], msgspec.to_builtins(file.spec)
             yield PlannedChange(verb="create", kind=f"{file.kind}s", ref=ref, body=body)
         for service in self.stack.services:
-            current, body = self.current.get(service.spec.name), msgspec.to_builtins(self.spec(service.spec))
+            current, body = self.current.get(service.spec.name), msgspec.to_builtins(self.spec(service))
             verb, ref = ("create", "") if current is None else ("update", current.id)
             yield PlannedChange(verb=verb, kind="services", ref=ref, body=body, local_image=service.build)
+        for name in self.removed_last:
+            yield PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
 
     def prepare(self) -> None:
         """Everything but the creation and update of services. Removed services free their ports first."""
-        for removed in self.removed:
-            with contextlib.suppress(NotFound):
-                self._client.request("DELETE", f"/services/{removed.id}")
+        self.remove(self._removed)
         for network in self.networks:
-            self._client.request("POST", "/networks/create", network)
+            once(partial(self._create, "network", network), partial(self._network_id, network.name))
         for file in self.files:
-            self._ids[file.kind, file.spec.name] = self._client.post(
-                f"/{file.kind}s/create", ServiceCreated, file.spec
-            ).id
+            made = once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
+            self._ids[file.kind, file.spec.name] = made
 
-    def remove_old_versions(self) -> None:
-        """Of secrets and configs. A version stays while a service or its rollback needs it."""
-        filters = {"label": [f"{STACK}={self.stack.name}", SOURCE]}
-        listed = [
-            (kind, each)
-            for kind in ("secret", "config")
-            for each in self._client.get(f"/{kind}s", list[SpecView], filters=filters)
-        ]
-        old = [(kind, each.id) for kind, each in listed if (kind, each.spec["Name"]) not in self._ids]
-        services = self._client.request("GET", "/services") if old else b""
-        for kind, identifier in old:
-            if identifier.encode() not in services:
-                with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it
-                    self._client.request("DELETE", f"/{kind}s/{segment(identifier)}")
+    def _create(self, kind: str, spec: object) -> str:
+        made = self._client.post(f"/{kind}s/create", _Created, spec)
+        return made.id or made.network_id
+
+    def _network_id(self, name: str) -> str | None:
+        return next((each.id for each in self._client.get("/networks", list[Network]) if each.name == name), None)
+
+    def remove(self, names: Sequence[str]) -> None:
+        for name in names:
+            with contextlib.suppress(NotFound):
+                retried(partial(self._client.request, "DELETE", f"/services/{self.current[name].id}"))
+
+
+class _Created(msgspec.Struct):
+    id: str = msgspec.field(name="ID", default="")
+    network_id: str = msgspec.field(name="Id", default="")
+
+
+def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec]) -> None:
+    """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it."""
+    containers = [spec.task_template.container_spec for spec in kept]
+    needed = {("secret", each.secret_name) for container in containers for each in container.secrets}
+    needed |= {("config", each.config_name) for container in containers for each in container.configs}
+    old = [
+        (kind, each.id)
+        for kind in ("secret", "config")
+        for each in client.get(f"/{kind}s", list[SpecView], filters={"label": [f"{STACK}={stack}", SOURCE]})
+        if (kind, each.spec["Name"]) not in needed
+    ]
+    services = client.request("GET", "/services") if old else b""
+    for kind, identifier in old:
+        if identifier.encode() not in services:
+            with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it
+                client.request("DELETE", f"/{kind}s/{segment(identifier)}")
+
+
+def _replaces(before: ServiceSpec, after: ServiceSpec) -> bool:
+    """Whether the tasks are replaced. A change of the placement alone replaces only those that it excludes."""
+    return replace(before.task_template, placement=None) != replace(after.task_template, placement=None)
 
 
 def _differs(wanted: NetworkCreate, found: Network) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
     subnets = {each for each in subnets if found.enable_ipv6 or ":" not in each}  # the daemon leaves these out
     return (
-        (wanted.driver, wanted.internal, wanted.attachable) != (found.driver, found.internal, found.attachable)
+        (wanted.driver, wanted.internal) != (found.driver, found.internal)
+        or (wanted.attachable and not found.attachable)
         or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != found.enable_ipv6)
         or not subnets <= {pool.subnet for pool in found.ipam.config or []}
         or not (wanted.options or {}).items() <= found.options.items()

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.client.client import Client
+from api.errors import NotSupported
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NodeSpec
 from api.types.swarm_views import NodeView
-from api.types.volumeviews import SwarmVolumes
+from api.types.volumeviews import PathsBody, SwarmVolumes
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.placement import Cluster, volume_names
 from cli.swarm.deploy.swarm import Deployed
@@ -20,17 +21,29 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     volumes = SwarmVolumes(volumes=[])
     if any(volume_names(each.spec, 1) for each in stack.services):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
+    directories = _directories(client, sorted({path for each in stack.services for path in each.directories}))
     return Cluster(
         this_node=this_node,
         nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},
         volumes=volumes.volumes,
         unanswered=volumes.warnings,
+        directories=directories.volumes,
+        unsearched=directories.warnings,
         homes={
             name: _homes(client, each)
             for name, each in current.items()
             if each.spec.task_template.container_spec.mounts
         },
     )
+
+
+def _directories(client: Client, paths: list[str]) -> SwarmVolumes:
+    if not paths:
+        return SwarmVolumes(volumes=[])
+    try:
+        return client.post("/swarm/volumes/directories", SwarmVolumes, PathsBody(paths=paths))
+    except NotSupported as error:
+        return SwarmVolumes(volumes=[], warnings=[error.message])
 
 
 def _homes(client: Client, service: Deployed) -> set[str]:

@@ -1,159 +1,147 @@
-"""The command line of `shoald deploy`, and the order of its steps."""
+"""The command line of `shoal deploy`, and its steps from the Compose file to the specs."""
 
 from __future__ import annotations
 
 import argparse
 import re
 import socket
-import sys
 from collections.abc import Mapping, Sequence
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument, NotInSwarm
+from api.errors import Cancelled, InvalidArgument
+from api.types.stacks import RevisionBody
 from api.types.system import SystemInfo
 from cli import output
-from cli.output import printable
 from cli.parser import STACK, Parser
-from cli.progress import Progress
 from cli.swarm.connection import connect
-from cli.swarm.deploy import anonymous, images
+from cli.swarm.deploy import anonymous, images, selection
 from cli.swarm.deploy.builds import built
-from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.cluster import survey
 from cli.swarm.deploy.compose import Project
-from cli.swarm.deploy.model import Stack, Workstation
-from cli.swarm.deploy.placement import Placer
-from cli.swarm.deploy.rollout import Rollout
+from cli.swarm.deploy.copies import copy_of
+from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
+from cli.swarm.deploy.lock import locked
+from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
 
-TIMEOUT_S = 600
+RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
 
 
 def _parser() -> Parser:
     parser = Parser(
         "deploy",
         "Build the images of a Compose file, deploy it as a stack, and wait for it.",
-        ["shop", "shop --dry-run", "shop -f compose.prod.yaml -H ssh://deploy@m1.example.com"],
+        ["", "shop --dry-run", "shop web --atomic", "shop -f compose.prod.yaml -H ssh://deploy@m1.example.com"],
     )
     add = parser.add_argument
-    add("name", metavar=STACK, help="the stack's name")
+    add("name", nargs="?", metavar=STACK, help="the stack's name (default: the file's name:, or the directory's)")
+    add("services", nargs="*", metavar="NAME", help="deploy only these services of the file, and their dependencies")
+    add("-s", "--service", action="append", default=[], metavar="NAME", help="the same, without STACK; repeatable")
+    add("--no-deps", action="store_true", help="leave out the dependencies of the named services")
     add("-f", "--file", action="append", default=[], help="a Compose file (default: compose.yaml); repeatable")
     add("--env-file", action="append", default=[], help="variables for the Compose file (default: .env); repeatable")
     add("--profile", action="append", default=[], help="also deploy the services of this profile; repeatable")
-    add("--dry-run", action="store_true", help="build and show the plan, but leave the stack unchanged")
-    add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
     add("--no-build", action="store_true", help="use the images that the manager has")
+    add("--build-arg", action="append", default=[], metavar="NAME=VALUE", help="a variable for builds; repeatable")
+    add("--no-cache", action="store_true", help="build without the cache")
     add("--pull", action="store_true", help="look up tags and base images in their registries again")
+    add("--force-recreate", action="store_true", help="replace the tasks even if nothing has changed")
     add("--prune", action="store_true", help="remove services that are not in the file")
-    add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
+    add("--atomic", action="store_true", help="if one service fails, restore all of them")
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
-    add("--allow-empty-volumes", action="store_true", help="only warn if a service might start without its data")
-    add("-d", "--detach", action="store_true", help="submit all services at once, and do not wait")
-    add(
-        "--timeout",
-        type=int,
-        default=TIMEOUT_S,
-        metavar="SECONDS",
-        help=f"time limit for the rollout (default {TIMEOUT_S})",
-    )
-    parser.add_target()
+    add("--no-project-mounts", action="store_true", help="copy or refuse the project's paths, as from another machine")
+    add_arguments(parser)
     return parser
 
 
 def main(words: Sequence[str]) -> str:
     """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails."""
     given = _parser().parse(words)
-    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", given.name):
+    given.services += given.service
+    if given.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", given.name):
         raise InvalidArgument(f"invalid stack name {given.name!r}: use lowercase letters, digits, - and _")
-    if given.timeout <= 0:
-        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    if given.atomic and given.detach:
+        raise InvalidArgument("--atomic has to wait for the rollout: leave out --detach")
+    if given.no_build and (given.build_arg or given.no_cache):
+        raise InvalidArgument("--build-arg and --no-cache need a build: leave out --no-build")
     try:
         with connect(given, changes=not given.dry_run) as client:
             return _deploy(client, given)
     except KeyboardInterrupt:
-        raise Cancelled(
-            f"interrupted. Updates that have started continue: {output.program} status shows them"
-        ) from None
+        raise Cancelled("interrupted. Deploy again to complete the deployment") from None
 
 
 def _deploy(client: Client, given: argparse.Namespace) -> str:
-    info = client.get("/info", SystemInfo)
-    if not info.swarm.control_available or info.swarm.cluster is None:
-        raise NotInSwarm(
-            f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"
-        )
+    info = manager_info(client, given)
     project = Project(
         given.name, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile
     )
-    config = project.config()
-    stack = _read(project, config, client, info, given)
-    to_build = {} if given.no_build else config["services"]
-    with built(client, project, stack.name, to_build, pull=given.pull, dry_run=given.dry_run) as builds:
-        current = services_of(client, stack.name)
-        for service in stack.services:
-            output.warn(images.pin(client, service, current.get(service.spec.name), builds, pull=given.pull))
-            output.warn(*anonymous.keep(client, service, current.get(service.spec.name)))
-        _place(Placer(stack, current, survey(client, stack, current, info.swarm.node_id)), given)
-        return _roll_out(client, stack, current, given)
+    config = project.config(given.services)
+    name = given.name or config["name"]
+    with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
+        deployment = Deployment(client, name, lock, info.swarm.node_id, given)
+        workstation = _workstation(client, project, info, services_of(client, name), given)
+        stack = _read(name, config, workstation, deployment.notes, given)
+        chosen = {each.spec.name for each in stack.services}
+        to_build = {key: each for key, each in config["services"].items() if service_name(name, key) in chosen}
+        options = ["--pull"] * given.pull + ["--no-cache"] * given.no_cache
+        options += [f"--build-arg={each}" for each in given.build_arg]
+        with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
+            current = services_of(client, name)
+            if not current and given.name in config["services"]:
+                output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
+            for service in stack.services:
+                before = current.get(service.spec.name)
+                deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
+                deployment.notes += anonymous.keep(client, service, before)
+                deployment.notes += [f"{service.spec.name}: {RESTARTED}"] * (service.may_be_one_shot and not before)
+            orphans = _orphans(project, name, current.keys() - {service_name(name, key) for key in config["services"]})
+            deployment.notes += [
+                f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
+            ]
+            changes = deployment.plan(stack, current, orphans if given.prune else [])
+            return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
 
 
-def _place(placer: Placer, given: argparse.Namespace) -> None:
-    placer.place()
-    output.warn(*placer.notes)
-    if placer.risks and not given.allow_empty_volumes:
-        lines = [
-            "nothing was deployed, because these services might start without their data:",
-            *(f"  {each}" for each in placer.risks),
-            "Choose a copy with deploy.placement.constraints, remove the other copies, or pass --allow-empty-volumes",
-        ]
-        raise InvalidArgument("\n".join(map(printable, lines)))
-    output.warn(*(f"{each} (ignored)" for each in placer.risks))
+def _orphans(project: Project, stack: str, others: set[str]) -> list[str]:
+    """A service of a profile that is not enabled is still in the file."""
+    return sorted(others - {service_name(stack, key) for key in project.all_services()}) if others else []
 
 
-def _roll_out(client: Client, stack: Stack, current: Mapping[str, Deployed], given: argparse.Namespace) -> str:
-    changes = Changes(client, stack, current, prune=given.prune)
-    lines, refusals = changes.check(show_values=given.show_values)
-    output.warn(*changes.notes)
-    for line in lines:
-        output.say(line)
-    if refusals:
-        raise InvalidArgument("\n".join(map(printable, ["nothing was deployed:", *refusals])))
-    if given.dry_run:
-        return "dry run: nothing was deployed" if lines else "nothing would change"
-    changes.prepare()
-    with Progress(sys.stdout) as display:
-        rollout = Rollout(client, changes, display, send_logins=given.with_registry_auth)
-        if given.detach:
-            rollout.submit_all()
-        else:
-            rollout.run(given.timeout)
-    changes.remove_old_versions()
-    return (
-        f"{stack.name} is submitted; {output.program} status shows its rollout"
-        if given.detach
-        else f"{stack.name} is deployed"
-    )
-
-
-def _read(project: Project, config: Json, client: Client, info: SystemInfo, given: argparse.Namespace) -> Stack:
+def _workstation(
+    client: Client, project: Project, info: SystemInfo, current: Mapping[str, Deployed], given: argparse.Namespace
+) -> Workstation:
     assert info.swarm.cluster is not None
-    workstation = Workstation(
+    is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
+    is_manager = is_here and not given.no_project_mounts
+    mounts = (mount for each in current.values() for mount in each.spec.task_template.container_spec.mounts)
+    return Workstation(
         read=project.read,
         variable=project.variable,
         is_project_path=project.is_project_path,
-        file_mode=project.file_mode,
-        is_manager=client.target.is_local and info.name == socket.gethostname(),  # a socket can be forwarded
+        copy_of=copy_of,
+        is_manager=is_manager,
+        bound=frozenset(each.source for each in mounts if each.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),
     )
-    stack, findings = translate(given.name, config, workstation)
-    output.warn(*findings.notes)
+
+
+def _read(name: str, config: Json, workstation: Workstation, notes: list[str], given: argparse.Namespace) -> Stack:
+    """The selected services. Adds to `notes`."""
+    stack, findings = translate(name, config, workstation)
+    named = {service_name(name, key) for key in given.services or config["services"]}
+    for service in stack.services:
+        service.force = given.force_recreate and service.spec.name in named
+    chosen = named if given.no_deps else selection.with_dependencies(stack, named)
+    for key in config["services"]:
+        if service_name(name, key) not in chosen:
+            findings.forget(f"services.{key}")
+    if findings.data_loss:
+        entries = findings.data_loss + ([] if given.ignore_unsupported else findings.unsupported)
+        advice = "Change the file. Without a writable mount, its data would be lost, so no flag ignores one"
+        raise refusal(", because a swarm cannot apply these keys", entries, advice)
     if findings.unsupported and not given.ignore_unsupported:
-        lines = [
-            "nothing was deployed, because a swarm cannot apply these keys:",
-            *(f"  {each}" for each in findings.unsupported),
-            "Change the file, or deploy without them: --ignore-unsupported",
-        ]
-        raise InvalidArgument("\n".join(map(printable, lines)))
-    output.warn(*(f"{each} (ignored)" for each in findings.unsupported))
-    return stack
+        advice = "Change the file, or deploy without them: --ignore-unsupported"
+        raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
+    notes += [*findings.notes, *(f"{each} (ignored)" for each in findings.unsupported)]
+    return selection.only(stack, chosen)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import stat
 import subprocess
 import sys
 import tempfile
@@ -17,8 +16,6 @@ from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-SECRET_BYTES: Final = 500 * 1024
-"""The data of a secret is smaller than this."""
 READ_BYTES_MAX: Final = 1000 * 1024
 
 
@@ -27,7 +24,7 @@ class Project:
 
     def __init__(
         self,
-        name: str,
+        name: str | None,
         environment: Mapping[str, str],
         *,
         files: Sequence[str] = (),
@@ -36,15 +33,44 @@ class Project:
     ) -> None:
         if "-" in files:
             raise InvalidArgument("cannot read the Compose file from standard input: give the path of a file")
-        self._environment = environment
+        self._environment, self._has_profiles = environment, bool(profiles)
         self._files = [os.path.abspath(file) for file in files]
-        self._command = [docker_program(), "compose", f"--project-name={name}"]
+        self._command = [docker_program(), "compose", *([f"--project-name={name}"] if name else [])]
         self._command += [f"--file={file}" for file in self._files]
         self._command += [f"--env-file={os.path.abspath(file)}" for file in env_files]
         self._command += [f"--profile={profile}" for profile in profiles]
 
-    def config(self) -> dict[str, Any]:
-        """The merged and interpolated file. Raises InvalidArgument with Compose's message, or NotFound."""
+    def config(self, wanted: Sequence[str]) -> dict[str, Any]:
+        """The merged and interpolated file. As for Compose, naming a service in `wanted` enables its profile. Raises
+        InvalidArgument with Compose's message, or NotFound."""
+        config = self._config()
+        if not (disabled := [name for name in wanted if name not in config.get("services", {})]):
+            return config
+        services = self.all_services()
+        if unknown := [name for name in disabled if name not in services]:
+            raise InvalidArgument(f"the Compose file has no service {unknown[0]}: it has {', '.join(sorted(services))}")
+        profiles = [self.variable("COMPOSE_PROFILES") or ""] * (not self._has_profiles)  # a flag replaces the variable
+        profiles += [services[name]["profiles"][0] for name in disabled]
+        self._command += [f"--profile={each.strip()}" for each in ",".join(profiles).split(",") if each.strip()]
+        return self._config()
+
+    def all_services(self) -> dict[str, Any]:
+        """Of all profiles. Their `env_file` may be missing, which Compose before 2.35 does not allow."""
+        for options in (["--no-env-resolution"], []):
+            if not (done := self._run("--profile=*", "config", "--format=json", *options)).returncode:
+                return dict(json.loads(done.stdout).get("services", {}))
+        raise InvalidArgument(f"cannot read the Compose file with all profiles: {done.stderr.strip()}")
+
+    def commit(self) -> str:
+        """Of the project's git repository, with + after uncommitted changes; empty without one."""
+        command = ["git", "describe", "--always", "--abbrev=12", "--dirty=+", "--exclude=*"]
+        try:
+            done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=30, check=False)
+        except (OSError, subprocess.TimeoutExpired):
+            return ""
+        return "" if done.returncode else done.stdout.strip()
+
+    def _config(self) -> dict[str, Any]:
         done = self._run("config", "--format=json")
         if done.returncode and self._run("version", options=False).returncode:
             raise NotFound(
@@ -56,9 +82,9 @@ class Project:
         sys.stderr.write(done.stderr)  # warnings, such as for a variable that is not set
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
-    def build(self, changes: Mapping[str, str], *, pull: bool) -> None:
-        """`changes`: by service, YAML that overrides its keys. Compose's output goes to the user. Raises
-        InvalidArgument."""
+    def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:
+        """`changes`: for each service to build, YAML that overrides its keys. Compose's output goes to the user.
+        Raises InvalidArgument."""
         merged = self._run("config")  # the files that Compose finds by itself cannot be combined with --file
         if merged.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
@@ -67,7 +93,7 @@ class Project:
             override.flush()
             command = [word for word in self._command if not word.startswith("--file=")]
             command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
-            command += ["build", *["--pull"] * pull]
+            command += ["build", *options, "--", *changes]
             if subprocess.run(command, env=self._environment, input=merged.stdout.encode(), check=False).returncode:
                 raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
 
@@ -102,13 +128,6 @@ class Project:
         if len(data) == READ_BYTES_MAX:
             raise InvalidArgument(f"cannot deploy {path}: it is too large for a config. COPY it into the image")
         return data
-
-    def file_mode(self, path: str) -> int | None:
-        try:
-            found = os.stat(path)
-        except OSError:
-            return None
-        return found.st_mode if stat.S_ISREG(found.st_mode) and 0 < found.st_size < SECRET_BYTES else None
 
     def variable(self, name: str) -> str | None:
         """From the environment or, with Compose 2.29 and later, from the `.env` file."""

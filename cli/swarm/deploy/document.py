@@ -16,6 +16,13 @@ class Findings:
     def __init__(self) -> None:
         self.notes: list[str] = []
         self.unsupported: list[str] = []
+        self.data_loss: list[str] = []
+        """Unsupported mounts that cannot be ignored, because a service would write its data into its container."""
+
+    def forget(self, path: str) -> None:
+        """Of a part of the file that is not deployed."""
+        for found in (self.notes, self.unsupported, self.data_loss):
+            found[:] = [each for each in found if not each.startswith((f"{path}.", f"{path}:"))]
 
 
 class Section:
@@ -115,9 +122,9 @@ class Section:
         self._read.add(key)
         self.findings.notes.append(f"{self._path(key)}: {text}")
 
-    def refuse(self, key: str, reason: str) -> None:
+    def refuse(self, key: str, reason: str, *, has_data: bool = False) -> None:
         self._read.add(key)
-        self.findings.unsupported.append(f"{self._path(key)}: {reason}")
+        (self.findings.data_loss if has_data else self.findings.unsupported).append(f"{self._path(key)}: {reason}")
 
     def unread(self) -> Iterator[str]:
         """The paths of keys that nobody has read, here and below. Extensions (`x-`) are the user's own."""

@@ -9,7 +9,7 @@ from typing import Final
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.model import SOURCE, STACK, File, Workstation
+from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
 
 VERSION_DIGITS: Final = 12
 NAME_MAX: Final = 64
@@ -35,11 +35,11 @@ class Files:
         ]
         return secrets, configs
 
-    def of_path(self, kind: Kind, path: str) -> str:
-        """The name of a secret or config with the content of a project's file."""
+    def of_path(self, kind: Kind, path: str, copy: Copy) -> str:
+        """The name of a secret or config with the content of a project's file or directory."""
         if (kind, path) not in self.used:
             name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
-            self.used[kind, path] = self._versioned(kind, name, self._workstation.read(path), {}, "")
+            self.used[kind, path] = self._versioned(kind, name, copy.data, {}, "", copy.version)
         return self.used[kind, path].spec.name
 
     def _name(self, kind: Kind, reference: Section) -> str:
@@ -66,8 +66,10 @@ class Files:
             raise declared.invalid("", f"it is empty, and a swarm stores no empty {kind}")
         return self._versioned(kind, name, data, declared.pairs("labels"), declared.text("template_driver"))
 
-    def _versioned(self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str) -> File:
-        digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + data).digest()
+    def _versioned(
+        self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str, version: bytes = b""
+    ) -> File:
+        digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + (version or data)).digest()
         if kind == "secret":  # names appear in logs and events: a fast hash would let readers guess a password
             digest = hashlib.scrypt(digest, salt=self._workstation.salt, n=1 << 14, r=8, p=1)
         spec = DependencySpec(

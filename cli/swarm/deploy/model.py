@@ -10,9 +10,10 @@ import msgspec
 
 from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
+from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 
-STACK: Final = "com.docker.stack.namespace"
+STACK: Final = STACK_LABEL
 IMAGE: Final = "com.docker.stack.image"
 """On a service: its image as the file names it."""
 IMAGE_ID: Final = IMAGE_ID_LABEL
@@ -20,11 +21,24 @@ IMAGE_ID: Final = IMAGE_ID_LABEL
 ANONYMOUS: Final = "com.docker.stack.anonymous"
 """On a volume that the file does not name: its path in the container."""
 VOLUMES: Final = "shoal.volumes"
+AFTER: Final = "shoal.after"
+SCHEDULE: Final = "shoal.schedule"
 SOURCE: Final = "com.docker.stack.source"
 """On a secret or config: its name without the version."""
-ONE_OFF: Final = "com.docker.compose.oneoff"
+ONE_OFF: Final = ONE_OFF_LABEL
 """On the temporary services of `shoald run`."""
 _WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
+
+
+class Copy(msgspec.Struct, frozen=True, kw_only=True):
+    """A file of the project, or a directory as an archive, that fits into a secret."""
+
+    data: bytes
+    mode: int
+    uid: int = 0
+    gid: int = 0
+    version: bytes = b""
+    """Stands for the data, if different data can have the same meaning."""
 
 
 class Workstation(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,10 +49,11 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     variable: Callable[[str], str | None]
     is_project_path: Callable[[str], bool]
     """Whether a bind mount's source means a path of this machine, rather than of each node."""
-    file_mode: Callable[[str], int | None]
-    """The permissions of a regular file that fits into a secret; None for anything else."""
+    copy_of: Callable[[str], Copy | None]
     is_manager: bool
-    """Whether the daemon runs on this machine."""
+    """Whether the daemon runs on this machine, and may mount the project's paths."""
+    bound: frozenset[str] = frozenset()
+    """The paths of this machine that the stack's present services mount. They are not replaced by copies."""
     salt: bytes = b""
     """For the versions of secrets."""
 
@@ -56,9 +71,14 @@ class StackService(msgspec.Struct, kw_only=True):
     """Networks, secrets and configs are named, and have no IDs yet."""
     after: list[str]
     """The full names of the services that must be ready first."""
+    restarts_with: list[str] = []
+    """Those of them whose new tasks make it restart."""
+    force: bool = False
+    """Its tasks are replaced even if nothing has changed."""
     build: bool = False
     """The deployment builds its image, for this service or another one."""
     pull: bool = False
+    may_be_one_shot: bool = False
     has_order: bool = False
     """The file sets the order of updates."""
     needs_project: bool = False
@@ -76,6 +96,12 @@ class Stack(msgspec.Struct, kw_only=True):
     networks: list[NetworkCreate] = []
     external_networks: list[str] = []
     files: list[File] = []
+    is_rollback: bool = False
+
+
+def service_name(stack: str, key: str) -> str:
+    """A swarm allows no dots in a service's name. The alias on its networks keeps them."""
+    return f"{stack}_{key.replace('.', '-')}"
 
 
 def tagged(image: str) -> str:

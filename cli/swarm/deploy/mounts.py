@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+
 from api.types.swarm import (
+    DIRECTORY,
     BindOptions,
     ConfigReference,
     Driver,
@@ -15,7 +19,7 @@ from api.types.swarm import (
 from base.text import size
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import STACK, Workstation, holds_data
+from cli.swarm.deploy.model import STACK, Copy, Workstation, holds_data
 
 
 class Mounts:
@@ -23,6 +27,8 @@ class Mounts:
 
     def __init__(self, stack: str, document: Section, service: Section, files: Files, workstation: Workstation) -> None:
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
+        mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
+        self._targets = [each.get("target") or "" for each in mounted] + service.texts("tmpfs")
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
@@ -40,13 +46,14 @@ class Mounts:
             if mount.type in kinds:
                 kinds[mount.type](entry, mount)
             else:
-                entry.refuse("type", f"services have no mounts of type {mount.type}")
+                entry.refuse("type", f"services have no mounts of type {mount.type}", has_data=not mount.read_only)
         self.mounts += [_short_tmpfs(service, text) for text in service.texts("tmpfs")]
         if shm := service.size("shm_size"):
             self.mounts.append(Mount(type="tmpfs", target="/dev/shm", tmpfs_options=TmpfsOptions(size_bytes=shm)))
 
     def _volume(self, entry: Section, mount: Mount) -> None:
         options = entry.section("volume")
+        _ignore_selinux(entry.section("bind"))
         name, labels, driver = "", options.pairs("labels"), None
         if mount.source:
             declared = self._document.section_of("volumes", mount.source)
@@ -65,8 +72,7 @@ class Mounts:
 
     def _bind(self, entry: Section, mount: Mount) -> None:
         options = entry.section("bind")
-        if "selinux" in options:
-            options.note("selinux", "has no effect, because Shoal does not label files for SELinux")
+        _ignore_selinux(options)
         recursive = options.text("recursive")
         settings = BindOptions(
             propagation=options.text("propagation"),
@@ -75,9 +81,8 @@ class Mounts:
             read_only_non_recursive=recursive == "writable",
             read_only_force_recursive=recursive == "readonly",
         )
-        copied = mount.read_only and self._workstation.is_project_path(mount.source)
-        if copied and (mode := self._workstation.file_mode(mount.source)) is not None:
-            self._copy(mount, mode)
+        if self._may_copy(mount) and (copy := self._workstation.copy_of(mount.source)) is not None:
+            self._copy(entry, mount, copy)
             return
         if not self._use_path(entry, mount.source, mount):
             return
@@ -97,23 +102,60 @@ class Mounts:
             entry.refuse(
                 "source",
                 f"{path} is on this machine, not on the swarm's nodes. COPY it into the image, "
-                "use a named volume, or mount single files with :ro",
+                "use a named volume, or mount it with :ro if it is not empty and below 500 KiB",
+                has_data=not mount.read_only,
             )
             return False
         return True
 
-    def _copy(self, mount: Mount, mode: int) -> None:
-        """A file that not all users may read becomes a secret, whose data the API never shows."""
-        target = FileTarget(name=mount.target, uid="0", gid="0", mode=0o555 if mode & 0o100 else 0o444)
-        if mode & 0o004:
-            self.configs.append(ConfigReference(config_name=self._files.of_path("config", mount.source), file=target))
+    def _may_copy(self, mount: Mount) -> bool:
+        """A copy would not show what another service writes there, and has no room for further mount points."""
+        if any(each.startswith(f"{mount.target.rstrip('/')}/") for each in self._targets if each != mount.target):
+            return False
+        if (
+            not mount.read_only
+            or not self._workstation.is_project_path(mount.source)
+            or mount.source in self._workstation.bound
+        ):
+            return False
+        source = PurePosixPath(mount.source)
+        written = (PurePosixPath(each) for each in _written(self._document) if self._workstation.is_project_path(each))
+        return not any(source.is_relative_to(each) or each.is_relative_to(source) for each in written)
+
+    def _copy(self, entry: Section, mount: Mount, copy: Copy) -> None:
+        """A directory, or a file that not all users may read, becomes a secret, whose data the API never shows."""
+        target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
+        if copy.mode == DIRECTORY:
+            entry.note("source", "the directory is copied to the nodes, so changes in it need a deployment")
+        if copy.mode & 0o004:
+            self.configs.append(
+                ConfigReference(config_name=self._files.of_path("config", mount.source, copy), file=target)
+            )
         else:
-            self.secrets.append(SecretReference(secret_name=self._files.of_path("secret", mount.source), file=target))
+            self.secrets.append(
+                SecretReference(secret_name=self._files.of_path("secret", mount.source, copy), file=target)
+            )
 
     def _tmpfs(self, entry: Section, mount: Mount) -> None:
         options = entry.section("tmpfs")
         settings = TmpfsOptions(size_bytes=options.size("size"), mode=options.mode("mode", 0))
         self.mounts.append(Mount(type="tmpfs", target=mount.target, read_only=mount.read_only, tmpfs_options=settings))
+
+
+def _ignore_selinux(options: Section) -> None:
+    """Compose writes `:z` and `:Z` as options of a bind mount, also for a volume."""
+    if "selinux" in options:
+        options.note("selinux", "has no effect, because Shoal does not label files for SELinux")
+
+
+def _written(document: Section) -> Iterator[str]:
+    """The paths of hosts to which the file's services can write."""
+    for service in document.get("services", {}).values():
+        for mount in service.get("volumes") or []:
+            declared = document.get("volumes", {}).get(mount.get("source")) or {}
+            path = mount.get("source") if mount.get("type") == "bind" else declared.get("driver_opts", {}).get("device")
+            if path and not mount.get("read_only"):
+                yield path
 
 
 def _short_tmpfs(service: Section, text: str) -> Mount:

@@ -34,6 +34,10 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """Of all nodes."""
     unanswered: list[str] = []
     """A message for each node that has not listed its volumes."""
+    directories: list[SwarmVolume] = []
+    """The paths of bind mounts that have data, on all nodes."""
+    unsearched: list[str] = []
+    """A message for each node that has not looked for them."""
     homes: dict[str, set[str]] = {}
     """By name, the nodes on which the stack's present services have their data."""
 
@@ -62,6 +66,10 @@ class Placer:
                 self._note(service, f"each node has its own copy of {_need(service)}; check that its placement fits")
         for group in self._groups():
             self._place(group)
+        for service in self._stack.services:
+            workers = [node for node in self._eligible([service]) if self._cluster.nodes[node].role != "manager"]
+            if workers and not service.spec.mode.on_each_node and any(map(_is_engine_socket, _binds(service.spec))):
+                self._note(service, "on a worker, the engine's socket shows only that node. Add node.role==manager")
 
     def _groups(self) -> list[list[StackService]]:
         groups: list[list[StackService]] = []
@@ -84,6 +92,8 @@ class Placer:
                     _constrain(each, node)
             return
         reasons = {f"volume {name}": {row.node_id for row in rows} for name, rows in copies.items() if rows}
+        searched = [path for each in group for path in self._new_directories(each)]
+        reasons |= {f"the directory {path}": nodes for path in searched if (nodes := self._directory(path, group))}
         reasons |= {f"the present data of {each.spec.name}": self._homes(each) for each in group if self._homes(each)}
         if any(each.needs_project for each in group):
             reasons["the project's directory"] = {self._cluster.this_node}
@@ -92,6 +102,10 @@ class Placer:
             self._risk(
                 group,
                 f"volume {missing[0]} may be on a node that did not respond ({'; '.join(self._cluster.unanswered)})",
+            )
+        elif searched and self._cluster.unsearched and not reasons:
+            self._risk(
+                group, f"{searched[0]} may be on a node that did not respond ({'; '.join(self._cluster.unsearched)})"
             )
         if not reasons and not together and len(group) > 1:
             return  # the managers keep services together that move a shared volume
@@ -102,6 +116,22 @@ class Placer:
             if self._eligible([each]) != {node} or (together and not _constraints(each.spec)):
                 _constrain(each, node)
                 self._note(each, f"runs only on node {self._names([node])}, for {next(iter(reasons), _need(each))}")
+
+    def _new_directories(self, service: StackService) -> list[str]:
+        """Those that it has not run with. With `prefer`, the user says that they are shared storage."""
+        current, has_run = self._current.get(service.spec.name), self._cluster.homes.get(service.spec.name)
+        used = _binds(current.spec) if current is not None and has_run else set()
+        tied = service.spec.labels.get(VOLUMES) in ("stay", "move")
+        return [path for path in service.directories if tied and path not in used]
+
+    def _directory(self, path: str, group: list[StackService]) -> set[str]:
+        """The nodes on which it has data. One that already has these services, or another user, counts first."""
+        nodes = {row.node_id for row in self._cluster.directories if row.name == path} & self._cluster.nodes.keys()
+        return nodes & self._users_of({path}).union(*map(self._homes, group)) or nodes
+
+    def _users_of(self, paths: set[str]) -> set[str]:
+        users = (name for name, each in self._current.items() if _binds(each.spec) & paths)
+        return {node for name in users for node in self._cluster.homes.get(name, ())}
 
     def _choose(self, group: list[StackService], reasons: Mapping[str, set[str]]) -> str:
         """The one node that has all the data; empty if there is none."""
@@ -119,8 +149,8 @@ class Placer:
         return self._replicas(service) > 1 or (VOLUMES not in service.spec.labels and not service.needs_project)
 
     def _first_node(self, group: list[StackService], pinned: set[str]) -> str:
-        """For services without known data; empty if any node will do. Nodes cannot be asked for their directories, so
-        those are expected where another service has them, or else where `docker compose up` would have."""
+        """For services without known data; empty if any node will do. A new directory goes where another service
+        has it, or else where `docker compose up` would have put it."""
         this, (first, *others) = self._cluster.this_node, group
         eligible = self._eligible(group)
         if others or first.needs_project:
@@ -128,11 +158,8 @@ class Placer:
             return next((node for node in (*pinned, this, *active) if node in active), "")
         if not first.directories or not _stays(first.spec) or len(eligible) < 2:
             return ""
-        users = (name for name, each in self._current.items() if _binds(each.spec) & set(first.directories))
-        known = {node for name in users for node in self._cluster.homes.get(name, ())}
-        (node, *more) = known & eligible or {this}
+        (node, *more) = self._users_of(set(first.directories)) & eligible or {this}
         if not more and node in eligible and self._is_active(node) and self._replicas(first) <= 1:
-            self._note(first, f"if {first.directories[0]} has its data on another node, add a placement constraint")
             return node
         self._note(first, f"each node has its own {first.directories[0]}, and a task stays on its first node")
         return ""
@@ -150,8 +177,13 @@ class Placer:
     def _is_settled(self, service: StackService, copies: Mapping[str, Sequence[SwarmVolume]]) -> bool:
         """Whether it has run, and gets no volume that has data elsewhere."""
         existing = (copies[name] for name in self._volumes([service]) if copies[name])
-        has_run = bool(self._cluster.homes.get(service.spec.name))
-        return has_run and all(any(_uses(service, row) for row in rows) for rows in existing)
+        homes = self._cluster.homes.get(service.spec.name, set())
+        directories = (self._directory(path, [service]) for path in self._new_directories(service))
+        return (
+            bool(homes)
+            and all(nodes <= homes for nodes in directories)
+            and all(any(_uses(service, row) for row in rows) for rows in existing)
+        )
 
     def _homes(self, service: StackService) -> set[str]:
         """The nodes that its tasks cannot leave."""
@@ -199,6 +231,10 @@ def _need(service: StackService) -> str:
 
 def _uses(service: StackService, row: SwarmVolume) -> bool:
     return any(slot.partition(".")[0] == service.spec.name for slot in row.slots)
+
+
+def _is_engine_socket(path: str) -> bool:
+    return path.endswith(("/docker.sock", "/shoal.sock"))
 
 
 def _moves(service: StackService) -> bool:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
+from api.errors import Cancelled, Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.types.container import ContainerBrief
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
@@ -21,19 +23,19 @@ from base.clock import NS
 from cli.output import printable
 from cli.progress import Progress as Display
 from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService
+from cli.swarm.deploy.model import IMAGE_ID, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason
-from cli.swarm.deploy.swarm import Json, deployed
+from cli.swarm.deploy.retry import once, retried
+from cli.swarm.deploy.swarm import Json, deployed, services_of
 from cli.swarm.logins import auth_header
 from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0
 UNSCHEDULABLE_S: Final = 20.0
-UNAVAILABLE_S: Final = 30.0
-"""For an election, or a restart of the manager."""
 LOG_LINES: Final = 20
 TRIES: Final = 5
+CANARY: Final = "shoal.canary"
 
 
 class _Watch(msgspec.Struct):
@@ -52,27 +54,34 @@ class _Watch(msgspec.Struct):
 
 
 class Rollout:
-    def __init__(self, client: Client, changes: Changes, display: Display, *, send_logins: bool) -> None:
+    def __init__(
+        self, client: Client, changes: Changes, display: Display, confirm: Callable[[], None], *, send_logins: bool
+    ) -> None:
+        """`confirm` is called before each change, and raises an error to prevent it."""
         self._client, self._changes, self._display, self._send_logins = client, changes, display, send_logins
+        self._confirm = confirm
         self._waiting = list(changes.stack.services)
         self._watches: dict[str, _Watch] = {}
-        self._width = max(len(each.spec.name) for each in self._waiting)
+        self._width = max((len(each.spec.name) for each in self._waiting), default=0)
 
-    def submit_all(self) -> None:
-        """Without waiting. The label `shoal.after` still orders the starts of tasks."""
-        for service in self._waiting:
-            self._submit(service)
+    def run(self, timeout_s: float | None) -> None:
+        """With None it does not wait, and only the label `shoal.after` orders the starts of tasks. Raises as
+        `_follow`, or Cancelled after Ctrl-C."""
+        try:
+            if timeout_s is not None:
+                self._follow(timeout_s)
+            while self._waiting:
+                self._submit(self._waiting[0])
+                del self._waiting[0]
+        except KeyboardInterrupt:
+            lines = ["interrupted. Updates that have started continue; run the command again to complete the rest"]
+            raise Cancelled("\n".join([*lines, *self._skipped()])) from None
 
-    def run(self, timeout_s: float) -> None:
+    def _follow(self, timeout_s: float) -> None:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
-        began = reached = time.monotonic()
+        began = time.monotonic()
         while True:
-            try:
-                self._step()
-                reached = time.monotonic()
-            except Unavailable:
-                if time.monotonic() - reached > UNAVAILABLE_S:
-                    raise
+            self._step()
             active = [watch for watch in self._watches.values() if not watch.finished]
             failed = self._in(Phase.FAILED)
             if failed and not self._in(Phase.ROLLING_BACK):
@@ -93,63 +102,81 @@ class Rollout:
     def _step(self) -> None:
         for name, watch in self._watches.items():
             if not watch.finished:
-                self._observe(name, watch)
+                retried(partial(self._observe, name, watch))
         for service in list(self._waiting):
             if self._in(Phase.FAILED, Phase.ROLLING_BACK):
                 return
             if set(service.after) <= set(self._in(Phase.READY, Phase.DONE)):
                 self._watches[service.spec.name] = watch = self._submit(service)
                 self._waiting.remove(service)
-                self._observe(service.spec.name, watch)
+                retried(partial(self._observe, service.spec.name, watch))
 
     def _submit(self, service: StackService) -> _Watch:
-        spec = self._changes.spec(service.spec)
-        headers = auth_header(spec.labels[IMAGE]) if self._send_logins else {}
+        spec = self._changes.spec(service)
+        headers = auth_header(spec.task_template.container_spec.image) if self._send_logins else {}
         current = self._changes.current.get(spec.name)
         old: frozenset[str] = frozenset()
         sent = True
         if current is None:
-            identifier = self._client.post(
-                "/services/create", ServiceCreated, spec, headers, localImage=service.build
-            ).id
+            identifier = once(partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name))
         else:
             identifier = current.id
-            old = frozenset(task.id for task in tasks_of(self._client, identifier))
-            if (stuck := self._is_stuck(identifier)) and not spec.mode.is_job:
+            old = frozenset(task.id for task in retried(partial(tasks_of, self._client, identifier)))
+            before = retried(partial(self._view, identifier))
+            if (stuck := retried(partial(self._is_stuck, before))) and not spec.mode.is_job:
                 task = spec.task_template
                 spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
             sent = spec.name in self._changes.changed or stuck or (bool(headers) and not spec.mode.is_job)
             if sent:
-                self._update(identifier, spec, headers, built=service.build)
-        view = self._client.get(f"/services/{identifier}", ServiceView)
+                update = partial(self._update, identifier, spec, headers, built=service.build)
+                once(update, partial(self._is_updated, before))
+        view = retried(partial(self._view, identifier))
         if service.build and sent:
             _check_build(view)
+        if self._changes.stack.is_rollback and CANARY in spec.labels:
+            with contextlib.suppress(Conflict):  # no canary waits
+                retried(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
-        iteration = view.job_status.job_iteration if view.job_status else None
-        return _Watch(identifier, view.spec["TaskTemplate"], iteration, old, sent, monitor / NS)
+        return _Watch(identifier, view.spec["TaskTemplate"], _iteration(view), old, sent, monitor / NS)
 
-    def _is_stuck(self, identifier: str) -> bool:
+    def _view(self, identifier: str) -> ServiceView:
+        return self._client.get(f"/services/{identifier}", ServiceView)
+
+    def _create(self, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> str:
+        self._confirm()
+        return self._client.post("/services/create", ServiceCreated, spec, headers, localImage=built).id
+
+    def _find(self, name: str) -> str | None:
+        found = services_of(self._client, self._changes.stack.name).get(name)
+        return found.id if found is not None else None
+
+    def _is_updated(self, before: ServiceView) -> bool | None:
+        """A second update would run a job again, and replace the spec that a rollback returns to."""
+        view = self._view(before.id)
+        return (view.spec, _iteration(view)) != (before.spec, _iteration(before)) or None
+
+    def _is_stuck(self, view: ServiceView) -> bool:
         """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
-        view = self._client.get(f"/services/{identifier}", ServiceView)
         paused = deployed(view).update_state in ("paused", "rollback_paused")
-        iteration = view.job_status.job_iteration if view.job_status else None
-        watch = _Watch(identifier, view.spec["TaskTemplate"], iteration, frozenset(), False, 0)
+        watch = _Watch(view.id, view.spec["TaskTemplate"], _iteration(view), frozenset(), False, 0)
         phase = self._judge(watch).phase
         return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
 
-    def _update(self, identifier: str, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> None:
+    def _update(self, identifier: str, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> bool:
         """The swarm's loops also write to a service, and so change its version."""
         path = f"/services/{identifier}"
-        for remaining in reversed(range(TRIES)):
-            version = self._client.get(path, ServiceView).version.index
+        for tries in itertools.count(1):
+            self._confirm()
+            version = self._view(identifier).version.index
             try:
                 self._client.request("POST", f"{path}/update", spec, headers, version=version, localImage=built)
-                return
+                break
             except (NotFound, Unavailable):
                 raise
             except ShoalError as error:
-                if not remaining or not isinstance(error, OutOfSequence | Internal):  # 0.2.0 names no kinds
+                if tries == TRIES or not isinstance(error, OutOfSequence | Internal):  # 0.2.0 names no kinds
                     raise InvalidArgument(f"cannot update service {spec.name}: {error.message}") from None
+        return True
 
     def _judge(self, watch: _Watch) -> Progress:
         (report,) = self._client.get("/swarm/status", list[ServiceReport], service=watch.id)
@@ -163,11 +190,18 @@ class Rollout:
             watch.since = now
         if stuck and now - watch.since > UNSCHEDULABLE_S:
             progress = replace(progress, phase=Phase.FAILED, text="failed, no node fits")
+        if progress.phase in (Phase.WORKING, Phase.UNSCHEDULABLE) and self._is_superseded(watch):
+            progress = Progress(Phase.FAILED, "failed, another command has changed it")
         watch.progress = progress
         monitored = not progress.fresh or now - watch.since >= watch.monitor_s
         watch.finished = progress.phase is Phase.FAILED or (progress.phase is Phase.DONE and monitored)
         line = f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}"
         self._display.show(line, name, done=watch.finished and progress.phase is Phase.DONE)
+
+    def _is_superseded(self, watch: _Watch) -> bool:
+        view = self._view(watch.id)
+        changed = view.spec["TaskTemplate"] != watch.template or _iteration(view) != watch.iteration
+        return changed and not deployed(view).update_state.startswith("rollback")
 
     def _failure(self, names: list[str], what: str) -> InvalidArgument:
         lines = [f"the deployment of {self._changes.stack.name} {what}"]
@@ -176,9 +210,11 @@ class Rollout:
             lines.append(f"{name}: {progress.text}")
             if progress.task is not None:
                 lines += [f"  {line}" for line in self._explain(progress.task)]
-        if skipped := [each.spec.name for each in self._waiting if each.spec.name in self._changes.changed]:
-            lines.append(f"not deployed: {', '.join(skipped)}")
-        return InvalidArgument("\n".join(map(printable, lines)))
+        return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
+
+    def _skipped(self) -> list[str]:
+        names = [each.spec.name for each in self._waiting if each.spec.name in self._changes.changed]
+        return [f"not deployed: {', '.join(names)}"] if names else []
 
     def _explain(self, task: TaskView) -> Iterator[str]:
         """The task's node may be unreachable: then the reason has to do."""
@@ -200,6 +236,10 @@ class Rollout:
             if not task.spec["ContainerSpec"].get("TTY"):
                 data = b"".join(piece for _, piece in Deframer().receive_data(data))
             yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
+
+
+def _iteration(view: ServiceView) -> Iteration | None:
+    return view.job_status.job_iteration if view.job_status else None
 
 
 def _check_build(view: ServiceView) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 from api.types.genericresource import DiscreteResource, GenericResource
 from api.types.mountsharing import is_persistent, writable_local_volumes
 from api.types.swarm import (
+    ContainerSpec,
     Driver,
     EndpointSpec,
     GlobalJob,
@@ -35,7 +37,7 @@ from base.clock import NS
 from cli.swarm.deploy.container import container_spec
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import IMAGE, STACK, VOLUMES, StackService, Workstation
+from cli.swarm.deploy.model import AFTER, IMAGE, STACK, VOLUMES, StackService, Workstation, service_name
 from cli.swarm.deploy.mounts import Mounts
 
 COMPLETED: Final = "service_completed_successfully"
@@ -47,7 +49,6 @@ _WITHOUT_EFFECT: Final = {
     "cpu_shares": "use deploy.resources.reservations.cpus",
 }
 _UNSUPPORTED: Final = {
-    "volumes_from": "mount the same named volume in both services",
     "mac_address": "each task gets its own address",
     "post_start": "run the command in the entrypoint",
     "pre_stop": "handle the stop signal in the entrypoint",
@@ -78,7 +79,11 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
     mode = _mode(service, awaited=any(_dependencies(other, services).get(name) for other in services.values()))
     labels = run_labels | port_labels
     if after:
-        labels["shoal.after"] = ",".join(_short(other) + ":completed" * completed for other, completed in after.items())
+        entries = (other.replace(".", "-") + ":completed" * completed for other, completed in after.items())
+        labels[AFTER] = ",".join(entries)
+    networks = _networks(name, document)
+    if not mode.is_job and _checks_own_name(container, service_name(stack, name), networks):
+        labels["shoal.dns"] = "self"
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
     labels |= {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
@@ -88,15 +93,19 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         resources=_resources(service),
         restart_policy=_restart_policy(service, is_job=mode.is_job),
         placement=_placement(service),
-        networks=_networks(name, document),
+        networks=networks,
         log_driver=_log_driver(service.section("logging")),
     )
     spec = ServiceSpec(
-        name=f"{stack}_{_short(name)}", labels=labels, task_template=template, mode=mode, endpoint_spec=endpoint
+        name=service_name(stack, name), labels=labels, task_template=template, mode=mode, endpoint_spec=endpoint
     )
     return StackService(
         spec=_with_update_configs(spec, deploy),
-        after=[f"{stack}_{_short(other)}" for other in after],
+        after=[service_name(stack, other) for other in after],
+        restarts_with=[
+            service_name(stack, other) for other in after if service.get("depends_on")[other].get("restart")
+        ],
+        may_be_one_shot=_may_be_one_shot(service, spec),
         build=service.get("build") is not None,
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
         has_order="order" in deploy.section("update_config"),
@@ -105,9 +114,18 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
     )
 
 
-def _short(name: str) -> str:
-    """A swarm allows no dots in a service's name. The alias on its networks keeps them."""
-    return name.replace(".", "-")
+def _checks_own_name(container: ContainerSpec, name: str, networks: list[NetworkAttachmentConfig]) -> bool:
+    """Otherwise the health check of a new task would reach the old one, and pass."""
+    words = re.findall(r"[\w.-]+", " ".join(container.healthcheck.test)) if container.healthcheck else []
+    return not {name, *(alias for each in networks for alias in each.aliases)}.isdisjoint(words)
+
+
+def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
+    """It has a command of its own, no restart policy, and no sign of a server."""
+    container = spec.task_template.container_spec
+    told = "restart" in service or service.section("deploy").section("restart_policy") or spec.mode.is_job
+    serves = any(key in service for key in ("ports", "expose", "healthcheck")) or httplabels.HOST in spec.labels
+    return bool(container.command or container.args) and not (told or serves)
 
 
 def _report(service: Section) -> None:
@@ -119,6 +137,9 @@ def _report(service: Section) -> None:
     for key, hint in _UNSUPPORTED.items():
         if key in service:
             service.refuse(key, f"services have no such setting: {hint}")
+    if sources := service.texts("volumes_from"):
+        reason = "services have no such setting: mount the same named volume in both services"
+        service.refuse("volumes_from", reason, has_data=not all(each.endswith(":ro") for each in sources))
 
 
 def _dependencies(service: Section, services: Mapping[str, Section]) -> dict[str, bool]:
@@ -208,7 +229,7 @@ def _networks(name: str, document: Section) -> list[NetworkAttachmentConfig]:
     if mode := service.text("network_mode"):
         if mode in ("host", "bridge"):
             return [NetworkAttachmentConfig(target=mode)]
-        service.refuse("network_mode", f"a task cannot use {mode}: use host, bridge, or networks")
+        service.refuse("network_mode", f"a task cannot use {mode}: {_instead_of(mode)}")
     found = []
     for key, attachment in service.named("networks").items():
         for address in ("ipv4_address", "ipv6_address"):
@@ -221,6 +242,15 @@ def _networks(name: str, document: Section) -> list[NetworkAttachmentConfig]:
         target = document.section_of("networks", key).text("name", key)
         found.append(NetworkAttachmentConfig(target=target, aliases=list(dict.fromkeys(aliases)), driver_opts=options))
     return found
+
+
+def _instead_of(network_mode: str) -> str:
+    if network_mode == "none":
+        return "use a network with internal: true"
+    return (
+        "tasks share no network namespace. Put both services on one network, and connect by name instead of "
+        "localhost. Behind a VPN container, use a network with internal: true and that container's proxy"
+    )
 
 
 def _endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]:

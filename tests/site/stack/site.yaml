@@ -1,4 +1,4 @@
-# The app and its database. nginx.yaml, traefik.yaml or builtin.yaml adds the proxy.
+# The app, a background worker and the database. nginx.yaml, traefik.yaml or builtin.yaml adds the proxy.
 services:
   app:
     image: ${REGISTRY}/site/app
@@ -24,6 +24,13 @@ services:
         traefik.swarm.lbswarm: "true"
         traefik.http.routers.app.rule: PathPrefix(`/`)
         traefik.http.services.app.loadbalancer.server.port: 8000
+  worker:
+    image: ${REGISTRY}/site/app
+    command: [sleep, infinity]
+    init: true
+    environment: {VERSION: "1"}
+    networks: [back]
+    deploy: {update_config: {monitor: 1s}}
   db:
     image: ${REGISTRY}/site/postgres
     command: [sh, /postgres.sh]

@@ -101,7 +101,7 @@ async def test_revisions_record_results_and_changes_by_other_commands(swarm: Swa
     await submit(swarm, web(1))
     assert await deploy(swarm, 2) == 2
     assert await deploy(swarm, 2) == 0
-    await submit(swarm, replace(web(2), mode=service_spec(replicas=1).mode))
+    await submit(swarm, replace(web(2), task_template=replace(web(2).task_template, force_update=1)))
     await deploy(swarm, 3, "failed")
     await deploy(swarm, 4, "")
     await deploy(swarm, 5)

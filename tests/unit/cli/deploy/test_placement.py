@@ -31,7 +31,7 @@ def stack_of(services: dict[str, Any]) -> Stack:
         read=bytes,
         variable={}.get,
         is_project_path=lambda path: path.startswith("/p/"),
-        file_mode={}.get,
+        copy_of={}.get,
         is_manager=True,
     )
     bound = {"driver_opts": {"o": "bind", "type": "none", "device": "/p/dir"}}
@@ -123,3 +123,23 @@ def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
     assert placed({"renamed": mounting("/srv/app")}, before=services, homes={"s_app": {"w1"}}) == {"s_renamed": "w1"}
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}) == {}
     assert placed({"app": mounting("bound")}) == {"s_app": "m1"}
+
+
+def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
+    app, both = {"app": mounting("/srv/app")}, [copy("/srv/app", "w1"), copy("/srv/app", "w2")]
+    assert placed(app, directories=both[1:]) == {"s_app": "w2"}
+    assert placed(app, directories=both) == ["s_app: the directory /srv/app is on w1 and w2"]
+    assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}, directories=both) == {}
+    assert "did not respond (w2: timeout)" in placed(app, unsearched=["w2: timeout"])[0]
+    assert placed(app, before=app, homes={"s_app": {"m1"}}, directories=both, unsearched=["w2: timeout"]) == {}
+    other = {"before": {"app": mounting("/srv/other")}, "directories": both}
+    assert placed(app, homes={"s_app": {"w1"}}, **other) == {}
+    assert "the present data of s_app is on m1" in placed(app, homes={"s_app": {"m1"}}, **other)[0]
+
+
+def test_the_socket_of_a_worker_gets_a_warning() -> None:
+    socket = "/var/run/docker.sock"
+    stack = stack_of({"any": mounting(socket), "manager": mounting(socket, on="node.role==manager")})
+    placer = Placer(stack, {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
+    placer.place()
+    assert [note.partition(":")[0] for note in placer.notes] == ["s_any"]

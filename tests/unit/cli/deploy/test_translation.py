@@ -7,26 +7,32 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
-from api.types.swarm import ServiceSpec
+from api.types.swarm import DIRECTORY, ServiceSpec
 from api.wire import templates
 from cli.swarm.deploy.document import Findings
-from cli.swarm.deploy.model import Stack, Workstation
+from cli.swarm.deploy.model import Copy, Stack, Workstation
+from cli.swarm.deploy.notes import grouped
+from cli.swarm.deploy.selection import only, with_dependencies
 from cli.swarm.deploy.stack import translate
 from manager.controlapi.validate import service_spec
 
 FILES = {"/p/public": (b"a", 0o644), "/p/private": (b"b", 0o600), "/p/other": (b"c", 0o644), "/p/empty": (b"", 0o644)}
+FILES["/p/conf"] = (b"archive", DIRECTORY)
 
 
-def stack_of(services: dict[str, Any], *, is_manager: bool = True, **top: Any) -> tuple[Stack, Findings]:
-    client = Workstation(
+def stack_of(
+    services: dict[str, Any], *, is_manager: bool = True, bound: str = "", **top: Any
+) -> tuple[Stack, Findings]:
+    workstation = Workstation(
         read=lambda path: FILES[path][0],
         variable={"TOKEN": "t"}.get,
         is_project_path=lambda path: path.startswith("/p/"),
-        file_mode=lambda path: FILES[path][1] if path in FILES else None,
+        copy_of=lambda path: Copy(data=FILES[path][0], mode=FILES[path][1], uid=999, gid=70) if path in FILES else None,
+        bound=frozenset([bound]),
         is_manager=is_manager,
     )
     services = {name: {"image": "app", **keys} for name, keys in services.items()}
-    stack, findings = translate("s", {"services": services, **top}, client)
+    stack, findings = translate("s", {"services": services, **top}, workstation)
     for each in stack.services:
         service_spec(each.spec)  # a manager accepts it
     return stack, findings
@@ -133,10 +139,11 @@ def test_only_local_volumes_count_as_shared() -> None:
     assert [each.shared_volume for each in stack.services] == ["s_l", "s_l", "", "", ""]
 
 
-def test_paths_of_the_project() -> None:
-    def bind(source: str, *, read_only: bool) -> dict[str, Any]:
-        return {"type": "bind", "source": source, "target": f"/t{source}", "read_only": read_only, "bind": {}}
+def bind(source: str, *, read_only: bool) -> dict[str, Any]:
+    return {"type": "bind", "source": source, "target": f"/t{source}", "read_only": read_only, "bind": {}}
 
+
+def test_paths_of_the_project() -> None:
     copied = [bind("/p/public", read_only=True), bind("/p/private", read_only=True), bind("/etc", read_only=False)]
     stack, findings = stack_of({"a": {"volumes": copied}}, is_manager=False)
     assert [(file.kind, file.spec.data) for file in stack.files] == [("config", b"a"), ("secret", b"b")]
@@ -144,7 +151,7 @@ def test_paths_of_the_project() -> None:
     assert (findings.unsupported, stack.services[0].needs_project) == ([], False)
     written = {"a": {"volumes": [bind("/p/public", read_only=False)]}}
     assert stack_of(written)[0].services[0].needs_project
-    assert "/p/public is on this machine" in stack_of(written, is_manager=False)[1].unsupported[0]
+    assert "/p/public is on this machine" in stack_of(written, is_manager=False)[1].data_loss[0]
 
 
 def test_the_name_of_a_secret_follows_its_data() -> None:
@@ -170,7 +177,7 @@ def test_no_key_is_dropped_silently() -> None:
     keys = {
         "x-mine": 1,
         "future": True,
-        "volumes_from": ["b"],
+        "volumes_from": ["b:ro"],
         "develop": {"watch": []},
         "healthcheck": {"test": ["NONE"], "future": 1},
         "networks": {"n": {"ipv4_address": "10.0.0.9", "priority": 5}},
@@ -195,3 +202,70 @@ def test_other_names_of_a_service_become_aliases() -> None:
     stack, _ = stack_of({"db": db, "web": {"links": ["db:database"]}}, networks={"default": {"name": "s_default"}})
     (attachment,) = stack.services[0].spec.task_template.networks
     assert (attachment.target, attachment.aliases) == ("s_default", ["db", "pg", "database", "sql"])
+
+
+def test_a_copied_file_keeps_its_mode_and_owner() -> None:
+    (secret,) = spec_of(volumes=[bind("/p/private", read_only=True)]).task_template.container_spec.secrets
+    assert secret.file is not None
+    assert (secret.file.uid, secret.file.gid, secret.file.mode) == ("999", "70", 0o600)
+
+
+def test_a_directory_is_copied_unless_it_has_to_stay_a_mount() -> None:
+    def is_copied(services: dict[str, Any], **more: Any) -> bool:
+        stack, _ = stack_of(services, **more)
+        assert stack.services[0].needs_project != bool(stack.files)
+        return bool(stack.files)
+
+    reader = {"volumes": [bind("/p/conf", read_only=True)]}
+    assert is_copied({"a": reader}, is_manager=False)
+    assert not is_copied({"a": reader}, bound="/p/conf")
+    assert not is_copied({"a": reader, "b": {"volumes": [bind("/p/conf/live", read_only=False)]}})
+    assert not is_copied({"a": reader | {"tmpfs": ["/t/p/conf/cache"]}})
+
+
+def test_selinux_flags_on_a_volume_are_only_a_warning() -> None:
+    mount = {"type": "volume", "source": "v", "target": "/v", "bind": {"selinux": "z"}}
+    _, findings = stack_of({"a": {"volumes": [mount]}})
+    assert (findings.unsupported, len(findings.notes)) == ([], 1)
+
+
+@pytest.mark.parametrize("keys", [{"volumes_from": ["b"]}, {"volumes": [{"type": "cluster", "target": "/v"}]}])
+def test_a_writable_mount_cannot_be_ignored(keys: dict[str, Any]) -> None:
+    _, findings = stack_of({"a": keys})
+    assert (findings.unsupported, len(findings.data_loss)) == ([], 1)
+
+
+def test_a_shared_network_namespace_is_refused_with_an_alternative() -> None:
+    assert "Put both services on one network" in stack_of({"a": {"network_mode": "service:b"}})[1].unsupported[0]
+
+
+@pytest.mark.parametrize(("url", "label"), [("http://a:5000/", "self"), ("http://localhost/a-b", None)])
+def test_a_health_check_by_name_reaches_its_own_task(url: str, label: str | None) -> None:
+    spec = spec_of(healthcheck={"test": ["CMD", "wget", url]}, networks={"n": None})
+    assert spec.labels.get("shoal.dns") == label
+
+
+def test_a_possible_one_shot_service_is_marked() -> None:
+    keys = {"a": {}, "b": {"restart": "no"}, "c": {"ports": [{"target": 80}]}}
+    stack, _ = stack_of({name: {"command": ["seed"], **each} for name, each in keys.items()})
+    assert [each.may_be_one_shot for each in stack.services] == [True, False, False]
+
+
+def test_selected_services_come_with_their_dependencies_and_files() -> None:
+    stack, _ = stack_of(
+        {
+            "web": {"depends_on": {"db": {"restart": True}}, "volumes": [bind("/p/public", read_only=True)]},
+            "db": {"depends_on": {"disk": {}}},
+            "disk": {},
+            "other": {"volumes": [bind("/p/other", read_only=True)]},
+        }
+    )
+    assert with_dependencies(stack, ["s_web"]) == {"s_web", "s_db", "s_disk"}
+    part = only(stack, ["s_web"])
+    assert [(each.after, each.restarts_with) for each in part.services] == [([], ["s_db"])]
+    assert [file.spec.data for file in part.files] == [b"a"]
+
+
+def test_repeated_warnings_become_one_line_before_the_rare_one() -> None:
+    notes = ["db: starts empty", *(f"s{n}: no effect: really" for n in (*range(7), 0)), "", "plain"]
+    assert grouped(notes) == ["s0, s1, s2, s3, s4 and 2 more: no effect: really", "db: starts empty", "plain"]

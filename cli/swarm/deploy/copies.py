@@ -1,0 +1,71 @@
+"""Reads the files and directories of a project that travel to the nodes as configs and secrets."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import os
+import stat
+import tarfile
+from collections.abc import Iterator
+from typing import Final
+
+from api.types.swarm import DIRECTORY, DIRECTORY_BYTES_MAX, DIRECTORY_TOP
+from cli.swarm.deploy.model import Copy
+
+SECRET_BYTES: Final = 500 * 1024
+"""The data of a secret is smaller than this."""
+
+
+def copy_of(path: str) -> Copy | None:
+    """None if the path is missing, empty, unreadable or too large, or has a socket, pipe or device."""
+    try:
+        found = os.stat(path)
+        if stat.S_ISDIR(found.st_mode):
+            return _archive(os.path.realpath(path))
+        if not stat.S_ISREG(found.st_mode) or not 0 < found.st_size < SECRET_BYTES:
+            return None
+        with open(path, "rb") as file:
+            return Copy(data=file.read(), mode=found.st_mode & 0o777, uid=found.st_uid, gid=found.st_gid)
+    except OSError:
+        return None
+
+
+def _archive(directory: str) -> Copy | None:
+    """Web servers make ETags from modification times, so the archive has them. They are not part of its version,
+    because each checkout has other ones."""
+    plain, version = io.BytesIO(), hashlib.sha256()
+    with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as tar:
+        for path, found in _walk(directory):
+            member = tarfile.TarInfo(DIRECTORY_TOP + path.removeprefix(directory))
+            member.mode, member.uid, member.gid = stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid
+            member.mtime, data = int(found.st_mtime), b""
+            if plain.tell() + found.st_size > DIRECTORY_BYTES_MAX:
+                return None
+            if stat.S_ISDIR(found.st_mode):
+                member.type = tarfile.DIRTYPE
+            elif stat.S_ISLNK(found.st_mode):
+                member.type, member.linkname, member.mode = tarfile.SYMTYPE, os.readlink(path), 0o777
+            elif stat.S_ISREG(found.st_mode):
+                with open(path, "rb") as file:
+                    data = file.read(DIRECTORY_BYTES_MAX)
+            else:
+                return None
+            member.size = len(data)
+            facts = member.name, member.type, member.linkname, member.mode, member.uid, member.gid, member.size
+            version.update(ascii(facts).encode() + data)
+            tar.addfile(member, io.BytesIO(data))
+        is_empty = len(tar.getmembers()) == 1
+    packed = gzip.compress(plain.getvalue(), mtime=0)
+    if is_empty or plain.tell() > DIRECTORY_BYTES_MAX or len(packed) >= SECRET_BYTES:
+        return None
+    return Copy(data=packed, mode=DIRECTORY, version=version.digest())
+
+
+def _walk(path: str) -> Iterator[tuple[str, os.stat_result]]:
+    """In the order of names, without following links."""
+    found = os.lstat(path)
+    yield path, found
+    for name in sorted(os.listdir(path)) if stat.S_ISDIR(found.st_mode) else ():
+        yield from _walk(os.path.join(path, name))

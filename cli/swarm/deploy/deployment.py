@@ -1,0 +1,199 @@
+"""The steps that deployments and rollbacks share, from the placement to the clean-up."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import sys
+import time
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
+from api.types.stacks import Result, RevisionBody
+from api.types.swarm import ServiceSpec
+from api.types.system import SystemInfo
+from cli import output
+from cli.parser import Parser
+from cli.progress import Progress
+from cli.swarm.deploy.changes import Changes, remove_old_versions
+from cli.swarm.deploy.cluster import survey
+from cli.swarm.deploy.lock import Lock, history_of
+from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.notes import grouped
+from cli.swarm.deploy.placement import Placer
+from cli.swarm.deploy.retry import retried
+from cli.swarm.deploy.revert import Present, Revert, is_migration
+from cli.swarm.deploy.rollout import Rollout
+from cli.swarm.deploy.swarm import Deployed, services_of
+from cli.swarm.services import tasks_of
+
+TIMEOUT_S: Final = 600
+POLL_S: Final = 0.5
+_ACTIVE: Final = ("assigned", "accepted", "preparing", "starting", "running")
+"""Not `ready`: a job that fails again and again waits in that state."""
+
+
+def add_arguments(parser: Parser) -> None:
+    add = parser.add_argument
+    add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
+    add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
+    add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
+    add("--allow-empty-volumes", action="store_true", help="only warn if a service might start without its data")
+    add("-d", "--detach", action="store_true", help="submit all services at once, and do not wait")
+    add(
+        "--timeout",
+        type=int,
+        default=TIMEOUT_S,
+        metavar="SECONDS",
+        help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
+    )
+    parser.add_target()
+
+
+def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
+    """Also checks the arguments."""
+    if given.timeout <= 0:
+        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    info = client.get("/info", SystemInfo)
+    if not info.swarm.control_available or info.swarm.cluster is None:
+        raise NotInSwarm(
+            f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"
+        )
+    return info
+
+
+def refusal(reason: str, entries: Iterable[str], advice: str = "") -> InvalidArgument:
+    lines = [f"nothing was deployed{reason}:", *(f"  {each}" for each in grouped(entries)), advice]
+    return InvalidArgument("\n".join(map(output.printable, filter(None, lines))))
+
+
+class Deployment:
+    """Of one stack, while its lock is held."""
+
+    def __init__(self, client: Client, name: str, lock: Lock, node_id: str, given: argparse.Namespace) -> None:
+        self._client, self._name, self._lock, self._node_id, self._given = client, name, lock, node_id, given
+        self.notes: list[str] = []
+        """Printed together, before the plan."""
+
+    def plan(
+        self, stack: Stack, current: Mapping[str, Deployed], removed: Sequence[str], removed_last: Sequence[str] = ()
+    ) -> Changes:
+        """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out."""
+        try:
+            self._place(Placer(stack, current, survey(self._client, stack, current, self._node_id)))
+            changes = Changes(self._client, stack, current, removed, removed_last)
+            refusals = changes.check(show_values=self._given.show_values)
+            self.notes += changes.notes
+        finally:
+            output.warn(*grouped(self.notes))
+            self.notes = []
+        for line in changes.lines:
+            output.say(line)
+        if refusals:
+            raise refusal("", refusals)
+        return changes
+
+    def _place(self, placer: Placer) -> None:
+        placer.place()
+        self.notes += placer.notes
+        if placer.risks and not self._given.allow_empty_volumes:
+            raise refusal(
+                ", because these services might start without their data",
+                placer.risks,
+                "Choose a copy with deploy.placement.constraints, remove the other copies, or pass "
+                "--allow-empty-volumes. For a path on shared storage, set the label shoal.volumes: prefer",
+            )
+        self.notes += [f"{each} (ignored)" for each in placer.risks]
+
+    def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
+        """To earlier specs of the whole stack. `scaled`: see `revert.Present`."""
+        current = services_of(self._client, self._name)
+        states = {
+            name: [task.status.state for task in tasks_of(self._client, each.id)] for name, each in current.items()
+        }
+        present = Present(
+            specs={spec.name: spec for spec in history_of(self._client, self._name).present},
+            running={name for name, each in states.items() if "running" in each},
+            completed={name for name, each in states.items() if each[-1:] == ["complete"]},
+            scaled=scaled,
+        )
+        revert = Revert(self._name, specs, present)
+        self.notes += revert.notes
+        return self.plan(revert.stack, current, revert.removed_first, revert.removed_last)
+
+    def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
+        """Returns the last line for the user. Raises ShoalError if the deployment fails."""
+        if self._given.dry_run:
+            return "dry run: nothing was deployed" if changes.lines else "nothing would change"
+        before = history_of(self._client, self._name).present if atomic else None
+        self._wait_for_jobs(changes)
+        revision.services, revision.removed = changes.changed_specs(), changes.removed_names
+        self._lock.begin(revision)
+        try:
+            self._roll_out(changes)
+        except Cancelled:
+            raise
+        except ShoalError as error:
+            raise self._failed(error, before) from None
+        self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED)
+        self._clean_up()
+        if self._given.detach:
+            return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
+        return f"{self._name} is {f'at revision {revision.rollback_to}' if revision.rollback_to else 'deployed'}"
+
+    def _roll_out(self, changes: Changes) -> None:
+        self._lock.confirm()
+        changes.prepare()
+        with Progress(sys.stdout) as display:
+            rollout = Rollout(
+                self._client, changes, display, self._lock.confirm, send_logins=self._given.with_registry_auth
+            )
+            rollout.run(None if self._given.detach else self._given.timeout)
+        if changes.removed_last:
+            self._lock.confirm()
+            changes.remove(changes.removed_last)
+
+    def _failed(self, error: ShoalError, before: Sequence[ServiceSpec] | None) -> ShoalError:
+        """Restores `before`, and records the result. Returns the error for the user."""
+        result, message = Result.FAILED, error.message
+        if before is not None:
+            output.note(f"the deployment failed: restoring {self._name}")
+            try:
+                self._lock.confirm()
+                changes = self.plan_return(before)
+                self._wait_for_jobs(changes)
+                self._roll_out(changes)
+                result, message = Result.REVERTED, f"{message}\n{self._name} was restored, apart from jobs and data"
+            except ShoalError as again:
+                message += f"\nfailed to restore {self._name}: {again.message}"
+        self._lock.finish(result)
+        self._clean_up()
+        return InvalidArgument(message)
+
+    def _wait_for_jobs(self, changes: Changes) -> None:
+        """The lock does not cover a migration whose client has detached or gone."""
+        deadline = time.monotonic() + self._given.timeout
+        for name, service in changes.current.items() if changes.lines else ():
+            told = False
+            while is_migration(service.spec) and self._is_active(service):
+                if time.monotonic() > deadline:
+                    raise Conflict(f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it")
+                if not told:
+                    output.note(f"waiting for the job {name} to end")
+                told = True
+                time.sleep(POLL_S)
+
+    def _is_active(self, job: Deployed) -> bool:
+        tasks = retried(lambda: tasks_of(self._client, job.id))
+        return any(task.status.state in _ACTIVE and task.desired_state in ("running", "complete") for task in tasks)
+
+    def _clean_up(self) -> None:
+        """Only with the lock: another deployment creates its secrets before its services. The next one tries again."""
+        with contextlib.suppress(ShoalError):
+            self._lock.confirm()
+            kept: list[ServiceSpec] = []
+            with contextlib.suppress(NotSupported):
+                kept = [spec for each in history_of(self._client, self._name).revisions for spec in each.services]
+            remove_old_versions(self._client, self._name, kept)

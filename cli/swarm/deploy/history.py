@@ -1,0 +1,85 @@
+"""`shoal history`: the revisions of a stack, and their differences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotFound
+from api.types.base import Api
+from api.types.stacks import RevisionView, StackHistory
+from api.types.swarm import ServiceSpec
+from api.wire.specdiff import differences
+from cli import output
+from cli.parser import STACK, Parser
+from cli.swarm.connection import connect
+from cli.swarm.deploy.lock import history_of, stack_path
+from cli.swarm.deploy.revert import target_of
+
+
+class Change(Api, kw_only=True):
+    service: str
+    verb: str
+    differences: list[str] = []
+
+
+def main(words: Sequence[str]) -> str:
+    parser = Parser(
+        "history",
+        "List the deployments of a stack, show what one of them changed, or compare two.",
+        ["shop", "shop 7", "shop 5 7"],
+    )
+    add = parser.add_argument
+    add("name", metavar=STACK, help="the stack's name")
+    add("numbers", nargs="*", type=int, metavar="REVISION", help="one to see what it changed, or two to compare them")
+    add("--show-values", action="store_true", help="also print the values of variables and arguments")
+    add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
+    add("--clear", action="store_true", help="remove all revisions; the services stay as they are")
+    parser.add_target()
+    given = parser.parse(words)
+    if len(given.numbers) > (0 if given.clear else 2):
+        raise InvalidArgument("name at most two revisions, and none with --clear")
+    with connect(given, changes=given.clear) as client:
+        history = history_of(client, given.name)
+        if not history.revisions and not history.present and history.lock is None:
+            raise NotFound(f"stack {given.name} not found: docker stack ls lists the names")
+        if given.clear:
+            client.request("DELETE", f"{stack_path(given.name)}/revisions")
+            return f"removed the history of {given.name}"
+    if not given.numbers:
+        revisions = [replace(each, services=[]) for each in history.revisions]
+        return output.as_json(revisions) if given.json else _table(given.name, history)
+    *first, last = (target_of(given.name, history.revisions, number) for number in given.numbers)
+    earlier = first or [each for each in history.revisions if each.number < last.number and each.result.is_good]
+    changes = list(_changes(earlier[-1].services if earlier else [], last.services, show_values=given.show_values))
+    if given.json:
+        return output.as_json(changes)
+    lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
+    for each in changes:
+        lines += [f"{each.verb} service {each.service}", *(f"    {line}" for line in each.differences)]
+    return "\n".join(map(output.printable, lines if changes else [*lines, "no differences"]))
+
+
+def _table(stack: str, history: StackHistory) -> str:
+    if history.lock is not None:
+        output.note(f"{history.lock.holder} has been deploying {stack} since {output.moment(history.lock.since)}")
+    if not history.revisions:
+        return f"{stack} has no history yet: {output.program} deploy records it"
+    titles = ("REVISION", "TIME", "USER", "COMMIT", "RESULT", "CHANGED")
+    return output.table([titles, *(_row(stack, each) for each in history.revisions)])
+
+
+def _row(stack: str, revision: RevisionView) -> tuple[str, ...]:
+    result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
+    changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)
+    return str(revision.number), output.moment(revision.time), revision.user, revision.commit, result, changed
+
+
+def _changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
+    old, new = ({spec.name: spec for spec in each} for each in (before, after))
+    for name in sorted(old.keys() | new.keys()):
+        if name not in old or name not in new:
+            yield Change(service=name, verb="create" if name in new else "remove")
+        elif lines := [line.strip() for line in differences(old[name], new[name], show_values=show_values)]:
+            yield Change(service=name, verb="update", differences=lines)

@@ -1,0 +1,124 @@
+"""Holds the lock of a stack, and records the holder's revision."""
+
+from __future__ import annotations
+
+import contextlib
+import getpass
+import os
+import secrets
+import signal
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from api.client.client import Client, segment
+from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
+from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, RevisionNumber, StackHistory
+from cli import output
+from cli.swarm.deploy.retry import retried
+
+RENEW_S: Final = LOCK_S / 6
+POLL_S: Final = 0.5
+RELEASE_S: Final = 5.0
+
+
+def stack_path(stack: str) -> str:
+    if not stack:
+        raise InvalidArgument("the stack's name is empty: docker stack ls lists the names")
+    return f"/swarm/stacks/{segment(stack)}"
+
+
+def history_of(client: Client, stack: str) -> StackHistory:
+    """With specs. Raises NotSupported for a daemon of 0.2.0."""
+    return retried(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory, specs=True))
+
+
+class Lock:
+    """Does nothing until `acquire` has succeeded, so also in a dry run and with older managers."""
+
+    def __init__(self, client: Client, stack: str) -> None:
+        self._client, self._path = client, stack_path(stack)
+        self._token = secrets.token_hex(16)
+        self._held = self._begun = False
+        self._released = threading.Event()
+
+    def acquire(self, timeout_s: float) -> None:
+        """Raises Conflict if another deployment keeps the lock."""
+        body, deadline, told = LockBody(token=self._token, holder=_user()), time.monotonic() + timeout_s, ""
+        while True:
+            try:
+                retried(lambda: self._client.request("POST", f"{self._path}/lock", body))
+                break
+            except NotSupported as error:
+                output.warn(f"this deployment has no lock and no history: {error.message}")
+                return
+            except Conflict as error:
+                if time.monotonic() >= deadline:
+                    raise Conflict(f"nothing was deployed: {error.message}. Try again later") from None
+                if told != error.message:
+                    output.note(f"waiting: {(told := error.message)}")
+            time.sleep(POLL_S)
+        self._held = True
+        threading.Thread(target=self._renew, name="lock", daemon=True).start()
+
+    def _renew(self) -> None:
+        """On connections of its own. `confirm` reports a lost lock."""
+        body = msgspec.json.encode(LockBody(token=self._token, renew=True))
+        while not self._released.wait(RENEW_S):
+            with contextlib.suppress(ShoalError):
+                self._client.upload(f"{self._path}/lock", [body], "application/json")
+
+    def confirm(self) -> None:
+        """Before each change. Raises Conflict if another deployment has taken over."""
+        if self._held:
+            retried(lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self._token, renew=True)))
+
+    def begin(self, body: RevisionBody) -> None:
+        body.token = self._token
+        if self._held:
+            try:
+                retried(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
+                self._begun = True
+            except InvalidArgument as error:
+                output.warn(f"this deployment is not recorded: {error.message}")
+
+    def finish(self, result: Result) -> None:
+        """A failure here does not change the deployment's result."""
+        body = ResultBody(token=self._token, result=result)
+        if self._begun:
+            try:
+                retried(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))
+            except ShoalError as error:
+                output.warn(f"failed to record the result of this deployment: {error.message}")
+
+    def release(self) -> None:
+        self._released.set()
+        if self._held:
+            with contextlib.suppress(ShoalError), self._client.timeout(RELEASE_S):  # it also expires
+                self._client.request("DELETE", f"{self._path}/lock", token=self._token)
+
+
+@contextlib.contextmanager
+def locked(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> Iterator[Lock]:
+    """Within the block, SIGTERM acts like Ctrl-C, so that a cancelled CI job releases the lock."""
+    lock = Lock(client, stack)
+    handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        if not dry_run:
+            lock.acquire(timeout_s)
+        yield lock
+    finally:
+        lock.release()
+        signal.signal(signal.SIGTERM, handler)
+
+
+def _user() -> str:
+    try:
+        name = getpass.getuser()
+    except (KeyError, OSError):  # a CI container may have no entry for its user
+        name = f"uid {os.getuid()}"
+    return output.printable(f"{name[:100]}@{socket.gethostname()[:64]}")

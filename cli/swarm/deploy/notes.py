@@ -1,0 +1,22 @@
+"""Merges warnings that differ only in their subject, so that a rare one is seen among them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+SUBJECTS_MAX: Final = 5
+
+
+def grouped(notes: Iterable[str]) -> list[str]:
+    """Each note is `SUBJECT: TEXT`. The most frequent text comes first, and the rare ones are next to the plan."""
+    subjects: dict[str, dict[str, None]] = {}
+    for note in filter(None, notes):
+        subject, _, text = note.partition(": ")
+        subjects.setdefault(text or note, {})[subject if text else ""] = None
+    return [_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda each: -len(each[1]))]
+
+
+def _line(names: list[str], text: str) -> str:
+    more = f" and {len(names) - SUBJECTS_MAX} more" if len(names) > SUBJECTS_MAX else ""
+    return f"{', '.join(names[:SUBJECTS_MAX])}{more}: {text}".removeprefix(": ")

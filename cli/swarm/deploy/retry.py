@@ -1,0 +1,34 @@
+"""Repeats requests during an election or a restart of the manager."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from api.errors import Unavailable
+
+T = TypeVar("T")
+
+UNAVAILABLE_S: Final = 30.0
+PAUSE_S: Final = 0.2
+
+
+def retried(request: Callable[[], T]) -> T:
+    """For a request that may be made twice."""
+    return once(request, lambda: None)
+
+
+def once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
+    """For a change whose response may be lost after it was committed. `outcome` reads its result, or None if it was
+    not made. Raises the errors of both."""
+    deadline: float | None = None
+    while True:
+        try:
+            found = None if deadline is None else outcome()
+            return request() if found is None else found
+        except Unavailable:
+            deadline = deadline or time.monotonic() + UNAVAILABLE_S
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(PAUSE_S)

@@ -1,0 +1,208 @@
+"""Earlier specs of a stack as a stack to deploy, for `shoal rollback` and `--atomic`. Pure.
+
+A rollback restores programs and settings, and leaves data alone: it runs no job, and a service keeps its node and its
+volumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotFound
+from api.types.mountsharing import is_persistent
+from api.types.secret import DependencySpec
+from api.types.stacks import RevisionView, StackHistory
+from api.types.swarm import NODE_NETWORKS, Mount, Placement, ServiceSpec
+from api.wire import httplabels
+from cli.swarm.deploy.model import AFTER, ANONYMOUS, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
+from cli.swarm.deploy.placement import NODE_IS
+from cli.swarm.deploy.selection import only
+
+_COUNTED_BY_THE_SWARM: Final = {"shoal.scale", SCHEDULE}
+
+
+def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None) -> RevisionView:
+    """By default the good revision before the present one. After a rollback that is the one before its target, so a
+    second rollback does not return to the bad release. Raises NotFound."""
+    numbered = {each.number: each for each in revisions}
+    if not revisions:
+        raise NotFound(f"the stack {stack} has no history: shoal deploy records it")
+    if number is not None:
+        if number not in numbered:
+            raise NotFound(f"{stack} has no revision {number}: shoal history {stack} lists those that are kept")
+        return numbered[number]
+    present = revisions[-1].number
+    while (found := numbered.get(present)) and found.result.is_good and 0 < found.rollback_to < present:
+        present = found.rollback_to
+    earlier = [each for each in revisions if each.number < present and each.result.is_good]
+    if not earlier:
+        raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
+    return earlier[-1]
+
+
+def scaled_since(history: StackHistory) -> set[str]:
+    """The services whose replica count is neither that of the last deployment, nor that of the last good one."""
+    recent = [*history.revisions[-1:], *[each for each in history.revisions if each.result.is_good][-1:]]
+    known = [(spec.name, spec.mode) for each in recent for spec in each.services]
+    return {spec.name for spec in history.present if (spec.name, spec.mode) not in known}
+
+
+class Present(msgspec.Struct, frozen=True, kw_only=True):
+    """The stack's services now, all by name."""
+
+    specs: Mapping[str, ServiceSpec]
+    """As a revision has them: with pinned images, and networks by name."""
+    running: Collection[str] = ()
+    """Those with a running task."""
+    completed: Collection[str] = ()
+    """Those whose newest task has exited with 0."""
+    scaled: Collection[str] = ()
+    """Those whose replica count a user has changed since the last deployment."""
+
+
+class Revert:
+    def __init__(self, name: str, specs: Sequence[ServiceSpec], present: Present) -> None:
+        self._name, self._present = name, present
+        self.notes: list[str] = []
+        earlier = {spec.name: spec for spec in specs}
+        self._jobs = {name for name, spec in earlier.items() if self._runs_once(spec)}
+        for job in sorted(self._jobs):
+            if job not in present.specs or _template(present.specs[job]) != _template(earlier[job]):
+                self.notes.append(f"{job}: is not rolled back, because that would run it again")
+        wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
+        whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
+        self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
+        """Only the services that differ."""
+        added = [spec for name, spec in sorted(present.specs.items()) if name not in earlier]
+        added = [spec for spec in added if not (is_migration(spec) and spec.name in present.running)]
+        self.removed_first = [spec.name for spec in added if self._may_conflict(spec)]
+        self.removed_last = [spec.name for spec in added if not self._may_conflict(spec)]
+        """The newer version of another service may need them until it is replaced."""
+
+    def _runs_once(self, spec: ServiceSpec) -> bool:
+        """A job, or a service that takes no requests, is not restarted, and has ended."""
+        if spec.mode.is_job or SCHEDULE in spec.labels:
+            return is_migration(spec)
+        policy = spec.task_template.restart_policy
+        condition = policy.condition if policy is not None else "any"
+        ended = condition == "none" or (condition == "on-failure" and spec.name in self._present.completed)
+        return ended and spec.name not in self._present.running and not _entrances(spec)
+
+    def _may_conflict(self, added: ServiceSpec) -> bool:
+        """Whether a service that returns may need its ports, host names or data."""
+        return any(_claims(added) & _claims(each.spec) for each in self.stack.services)
+
+    def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
+        spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
+        if now is None:
+            return spec
+        keeps_count = spec.name in self._present.scaled or _COUNTED_BY_THE_SWARM & spec.labels.keys()
+        mode = now.mode if keeps_count and now.mode.name == spec.mode.name else spec.mode
+        task = replace(spec.task_template, force_update=now.task_template.force_update)
+        return _with_present_data(replace(spec, mode=mode, task_template=task), now)
+
+    def _without_waiting_for_jobs(self, spec: ServiceSpec) -> ServiceSpec:
+        """Tasks would wait forever for a job that has failed or is gone."""
+        unfinished = self._jobs - {*self._present.completed}
+        entries = _after(spec)
+        kept = [entry for entry in entries if self._service_in(entry) not in unfinished]
+        if kept == entries:
+            return spec
+        labels = {key: value for key, value in spec.labels.items() if key != AFTER}
+        return replace(spec, labels=labels | ({AFTER: ",".join(kept)} if kept else {}))
+
+    def _service_in(self, entry: str) -> str:
+        name = entry.partition(":")[0].strip()
+        return name if name in self._jobs or name in self._present.specs else f"{self._name}_{name}"
+
+    def _stack(self, specs: Sequence[ServiceSpec], earlier: Mapping[str, ServiceSpec]) -> Stack:
+        named = {spec.name: spec for spec in specs}
+        after = {name: [n for n in map(self._service_in, _after(spec)) if n in named] for name, spec in earlier.items()}
+        try:
+            order = list(TopologicalSorter(after).static_order())
+        except CycleError as error:
+            raise InvalidArgument(f"cannot roll back: {AFTER} has a cycle: {' -> '.join(error.args[1])}") from None
+        tasks = [spec.task_template for spec in specs]
+        secrets = {each.secret_name for task in tasks for each in task.container_spec.secrets}
+        configs = {each.config_name for task in tasks for each in task.container_spec.configs}
+        return Stack(
+            name=self._name,
+            is_rollback=True,
+            services=[_service(named[name], after[name]) for name in order],
+            external_networks=sorted({each.target for task in tasks for each in task.networks} - NODE_NETWORKS),
+            files=[
+                *(File("secret", DependencySpec(name=name), external=True) for name in sorted(secrets)),
+                *(File("config", DependencySpec(name=name), external=True) for name in sorted(configs)),
+            ],
+        )
+
+
+def is_migration(spec: ServiceSpec) -> bool:
+    """A job that runs when it is deployed."""
+    return spec.mode.is_job and SCHEDULE not in spec.labels
+
+
+def _service(spec: ServiceSpec, after: list[str]) -> StackService:
+    """The label makes the manager pin that image, whatever its name stands for by now."""
+    task, container = spec.task_template, spec.task_template.container_spec
+    if task.pinned_image is not None:
+        container = replace(container, labels=container.labels | {IMAGE_ID: task.pinned_image.id})
+    binds = (each.source for each in container.mounts if each.type == "bind" and not each.read_only)
+    return StackService(
+        spec=replace(spec, task_template=replace(task, container_spec=container, pinned_image=None)),
+        after=after,
+        build=task.pinned_image is not None,
+        directories=list(filter(holds_data, binds)),
+    )
+
+
+def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
+    """The data may have moved since, and the earlier spec may be one that did not keep it."""
+    if VOLUMES not in now.labels:
+        return spec
+    task, container = spec.task_template, spec.task_template.container_spec
+    named = {each.target for each in container.mounts if each.source or each.type != "volume"}
+    kept = {each.target: each for each in now.task_template.container_spec.mounts if _is_kept(each)}
+    kept = {target: each for target, each in kept.items() if target not in named}
+    mounts = [*(each for each in container.mounts if each.target not in kept), *kept.values()]
+    if not any(map(is_persistent, mounts)):
+        return spec
+    constraints = [each for each in _constraints(spec) if not each.startswith(NODE_IS)]
+    constraints += [each for each in _constraints(now) if each.startswith(NODE_IS)]
+    task = replace(task, container_spec=replace(container, mounts=mounts))
+    if sorted(constraints) != sorted(_constraints(spec)):
+        task = replace(task, placement=replace(task.placement or Placement(), constraints=constraints))
+    spec = replace(spec, labels=spec.labels | {VOLUMES: now.labels[VOLUMES]}, task_template=task)
+    # Two tasks must not write to a volume that the earlier spec did not have.
+    return replace(spec, update_config=now.update_config, rollback_config=now.rollback_config) if kept else spec
+
+
+def _is_kept(mount: Mount) -> bool:
+    return mount.volume_options is not None and ANONYMOUS in mount.volume_options.labels
+
+
+def _constraints(spec: ServiceSpec) -> list[str]:
+    return (spec.task_template.placement or Placement()).constraints
+
+
+def _after(spec: ServiceSpec) -> list[str]:
+    return [entry for entry in spec.labels.get(AFTER, "").split(",") if entry.strip()]
+
+
+def _template(spec: ServiceSpec) -> object:
+    return replace(spec.task_template, force_update=0)
+
+
+def _entrances(spec: ServiceSpec) -> set[object]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    return {*(port.published_port for port in ports), *([httplabels.HOST] if httplabels.HOST in spec.labels else [])}
+
+
+def _claims(spec: ServiceSpec) -> set[object]:
+    mounts = spec.task_template.container_spec.mounts
+    return _entrances(spec) | {each.source for each in mounts if is_persistent(each) and not each.read_only}

@@ -1,0 +1,38 @@
+"""The part of a stack that a deployment of selected services changes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from cli.swarm.deploy.model import Stack
+
+
+def with_dependencies(stack: Stack, names: Iterable[str]) -> set[str]:
+    """All names are those of the swarm's services."""
+    chosen = set(names)
+    for service in reversed(stack.services):
+        if service.spec.name in chosen:
+            chosen.update(service.after)
+    return chosen
+
+
+def only(stack: Stack, names: Collection[str]) -> Stack:
+    """With the networks, secrets and configs of these services."""
+    after: dict[str, list[str]] = {}
+    for service in stack.services:  # a dependency that is left out passes on its own
+        nearest = (found for name in service.after for found in ([name] if name in names else after[name]))
+        after[service.spec.name] = list(dict.fromkeys(nearest))
+    services = [replace(each, after=after[each.spec.name]) for each in stack.services if each.spec.name in names]
+    tasks = [each.spec.task_template for each in services]
+    networks = {each.target for task in tasks for each in task.networks}
+    files = {("secret", each.secret_name) for task in tasks for each in task.container_spec.secrets}
+    files |= {("config", each.config_name) for task in tasks for each in task.container_spec.configs}
+    return replace(
+        stack,
+        services=services,
+        networks=[each for each in stack.networks if each.name in networks],
+        external_networks=[name for name in stack.external_networks if name in networks],
+        files=[each for each in stack.files if (each.kind, each.spec.name) in files],
+    )

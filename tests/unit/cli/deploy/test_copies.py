@@ -1,0 +1,35 @@
+"""Files and directories of a project as data for the nodes."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from api.types.swarm import DIRECTORY_BYTES_MAX
+from cli.swarm.deploy.copies import SECRET_BYTES, copy_of
+
+
+def test_the_version_of_a_directory_follows_everything_but_times(tmp_path: Path) -> None:
+    def version() -> bytes:
+        copy = copy_of(str(tmp_path))
+        assert copy is not None
+        return copy.version
+
+    (file := tmp_path / "a").write_text("1")
+    seen = [version()]
+    os.utime(file, (5, 5))
+    assert version() == seen[0]
+    for change in (lambda: file.write_text("2"), lambda: file.chmod(0o700), (tmp_path / "sub").mkdir):
+        change()
+        seen.append(version())
+    assert len(set(seen)) == 4
+
+
+def test_what_cannot_travel_has_no_copy(tmp_path: Path) -> None:
+    for name in ("empty", "pipe", "random", "zeros"):
+        (tmp_path / name).mkdir()
+    os.mkfifo(tmp_path / "pipe/a")
+    (tmp_path / "random/a").write_bytes(os.urandom(SECRET_BYTES))
+    (tmp_path / "zeros/a").write_bytes(bytes(DIRECTORY_BYTES_MAX))
+    names = ("missing", "empty", "pipe", "pipe/a", "random", "random/a", "zeros")
+    assert [name for name in names if copy_of(str(tmp_path / name))] == []

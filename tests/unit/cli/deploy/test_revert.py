@@ -1,0 +1,96 @@
+"""Which revision a rollback chooses, and what it deploys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from api.errors import NotFound
+from api.types.stacks import Result, RevisionView
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID
+from cli.swarm.deploy.revert import Present, Revert, target_of
+
+JOB = {"Mode": {"ReplicatedJob": {}}}
+DATA = {"Type": "volume", "Source": "data", "Target": "/data"}
+
+
+def spec(name: str, image: str = "old", task: Any = None, mounts: Any = (), **keys: Any) -> ServiceSpec:
+    template = {"ContainerSpec": {"Image": image, "Mounts": list(mounts)}, **(task or {})}
+    return msgspec.convert({"Name": f"s_{name}", "TaskTemplate": template, **keys}, ServiceSpec)
+
+
+def revert(earlier: list[ServiceSpec], now: list[ServiceSpec], **facts: Any) -> Revert:
+    return Revert("s", earlier, Present(specs={each.name: each for each in now}, **facts))
+
+
+def deployed(found: Revert) -> list[str]:
+    return [each.spec.name for each in found.stack.services]
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        ("found succeeded", 1),
+        ("succeeded succeeded failed interrupted", 2),
+        ("succeeded failed submitted", 1),
+        ("succeeded succeeded succeeded succeeded:2", 1),
+        ("succeeded succeeded succeeded:1 succeeded", 3),
+    ],
+)
+def test_the_default_is_the_good_revision_before_the_present_one(history: str, expected: int) -> None:
+    revisions = [
+        RevisionView(number=number, time="", result=Result(result), rollback_to=int(target or 0))
+        for number, (result, _, target) in enumerate((each.partition(":") for each in history.split()), 1)
+    ]
+    assert target_of("s", revisions, None).number == expected
+    with pytest.raises(NotFound, match="no revision 9"):
+        target_of("s", revisions, 9)
+    with pytest.raises(NotFound, match="no earlier revision"):
+        target_of("s", revisions[:1], None)
+
+
+def test_only_changed_services_are_deployed_in_order_with_their_image() -> None:
+    web = spec("web", task={"PinnedImage": {"ID": "sha256:1"}}, Labels={"shoal.after": "api,db"})
+    found = revert([web, spec("api"), spec("db")], [spec("web", "new"), spec("api", "new"), spec("db")])
+    assert deployed(found) == ["s_api", "s_web"]
+    service = found.stack.services[1]
+    assert (service.build, service.spec.task_template.container_spec.labels) == (True, {IMAGE_ID: "sha256:1"})
+
+
+def test_the_order_holds_across_a_job_that_does_not_run() -> None:
+    job = spec("migrate", Labels={"shoal.after": "db"}, **JOB)
+    earlier = [spec("web", Labels={"shoal.after": "migrate:completed"}), job, spec("db")]
+    found = revert(earlier, [spec("web", "new"), job, spec("db", "new")])
+    assert [(each.spec.name, each.after) for each in found.stack.services] == [("s_db", []), ("s_web", ["s_db"])]
+
+
+def test_no_migration_runs_again_and_nothing_waits_for_a_failed_one() -> None:
+    once, web = {"RestartPolicy": {"Condition": "none"}}, spec("web", Labels={"shoal.after": "migrate:completed"})
+    earlier = [spec("migrate", **JOB), spec("gone", **JOB), spec("seed", task=once), spec("server", task=once), web]
+    now = [spec("migrate", "new", **JOB), spec("seed", "new", once), spec("server", "new", once), web]
+    found = revert(earlier, now, running={"s_server"}, completed={"s_migrate"})
+    assert (deployed(found), len(found.notes)) == (["s_server"], 3)
+    assert [(each.spec.name, each.spec.labels) for each in revert(earlier, now).stack.services] == [("s_web", {})]
+
+
+def test_a_service_keeps_its_node_and_its_volumes() -> None:
+    kept = {"Type": "volume", "Source": "s_db_var", "Target": "/var", "VolumeOptions": {"Labels": {ANONYMOUS: "/var"}}}
+    old, new = ({"Placement": {"Constraints": ["node.role==worker", f"node.id=={node}"]}} for node in "ab")
+    now = spec("db", "new", new, [DATA, kept], Labels={"shoal.volumes": "stay"})
+    (service,) = revert([spec("db", "old", old, [DATA, {"Type": "volume", "Target": "/var"}])], [now]).stack.services
+    assert service.spec == spec("db", "old", new, [DATA, kept], Labels={"shoal.volumes": "stay"})
+
+
+def test_added_services_are_removed_last_unless_they_conflict_or_migrate() -> None:
+    now = [spec("renamed", mounts=[DATA]), spec("cache"), spec("migrate", **JOB)]
+    found = revert([spec("db", mounts=[DATA])], now, running={"s_migrate"})
+    assert (deployed(found), found.removed_first, found.removed_last) == (["s_db"], ["s_renamed"], ["s_cache"])
+
+
+def test_a_replica_count_that_a_user_has_set_since_is_kept() -> None:
+    earlier, now = ([spec("web", Mode={"Replicated": {"Replicas": count}})] for count in (2, 9))
+    assert deployed(revert(earlier, now)) == ["s_web"]
+    assert deployed(revert(earlier, now, scaled={"s_web"})) == []
