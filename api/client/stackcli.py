@@ -1,24 +1,28 @@
-"""Runs `docker stack`, whose reading of compose files is the true one, against this machine's daemon."""
+"""Runs `docker stack` and `shoal deploy` as subprocesses, against this machine's daemon."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import base
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
 
 DEPLOY_S = 300.0
+WAIT_S = 140
+"""For the lock of a stack, and again for its rollout."""
 POLL_S = 0.1
 """How soon a cancellation is noticed."""
+FILE = "compose.yaml"
 BECOME = Path(base.__file__).with_name("runas.py")
 
 
@@ -48,34 +52,73 @@ def stack(
     Raises InvalidArgument with the CLI's complaint, NotFound without a docker CLI, Unavailable after `DEPLOY_S`,
     Cancelled.
     """
-    docker = docker_program()
-    with tempfile.TemporaryDirectory(prefix="shoald-stack-") as empty, tempfile.TemporaryFile() as stdin:
+    command = _as_user(user, [docker_program(), "stack", *arguments])
+    return _run(f"docker stack {arguments[0]}", command, socket, text, user, cancelled)[0]
+
+
+def has_compose(socket: Path, user: int | None, cancelled: threading.Event | None = None) -> bool:
+    """Whether `deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
+    command = _as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
+    try:
+        _run("docker compose version", command, socket, "", user, cancelled)
+    except InvalidArgument:
+        return False
+    return True
+
+
+def deploy(
+    socket: Path, arguments: Sequence[str], text: str, author: str, user: int | None, cancelled: threading.Event
+) -> list[str]:
+    """Run `shoal deploy` as `stack` runs `docker stack`. Returns its warnings and its output, as lines."""
+    program = ["cli", "deploy"] if user is None else ["cli.host.deployas", str(user)]
+    command = [sys.executable, "-I", "-m", *program, f"--file={FILE}", f"--timeout={WAIT_S}", *arguments]
+    output, warnings = _run("shoal deploy", command, socket, text, user, cancelled, {"LOGNAME": author})
+    return [*warnings.splitlines(), *output.splitlines()]
+
+
+def _as_user(user: int | None, command: list[str]) -> list[str]:
+    return command if user is None else [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
+
+
+def _run(
+    name: str,
+    command: Sequence[str],
+    socket: Path,
+    text: str | None,
+    user: int | None,
+    cancelled: threading.Event | None,
+    variables: Mapping[str, str] | None = None,
+) -> tuple[str, str]:
+    """Returns stdout and stderr. `text` is both the command's input and `FILE` in its directory."""
+    with tempfile.TemporaryDirectory(prefix="shoald-stack-") as home, open(Path(home, FILE), "w+b") as stdin:
         stdin.write((text or "").encode())  # a file, because `communicate` cannot resume writing after a timeout
         stdin.seek(0)
         foreign = text is not None
-        command = [docker, "stack", *arguments]
         if user is not None:
-            os.chown(empty, user, user)
-            command = [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
-        environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": empty} if foreign else dict(os.environ)
+            os.fchown(stdin.fileno(), user, user)
+            os.chown(home, user, user)
+        environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home} if foreign else dict(os.environ)
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
         with subprocess.Popen(
             command,
-            env={**environment, "DOCKER_HOST": f"unix://{socket}", "DOCKER_CONTEXT": ""},
-            cwd=empty if foreign else None,
+            env={**environment, **(variables or {}), "DOCKER_HOST": f"unix://{socket}", "DOCKER_CONTEXT": ""},
+            cwd=home if foreign else None,
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
             errors="replace",
+            start_new_session=foreign,
         ) as process:
             try:
-                output, errors = _wait(process, f"docker stack {arguments[0]}", cancelled)
+                output, errors = _wait(process, name, cancelled)
             finally:
+                if foreign and process.returncode is None:
+                    os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
                 process.kill()
     if process.returncode:
-        raise InvalidArgument(errors.strip() or f"docker stack {arguments[0]} exited with {process.returncode}")
-    return output
+        raise InvalidArgument(errors.strip() or f"{name} exited with {process.returncode}")
+    return output, errors
 
 
 def _wait(process: subprocess.Popen[str], name: str, cancelled: threading.Event | None) -> tuple[str, str]:

@@ -24,6 +24,7 @@ _READS = (
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
     "swarm/status",
+    f"swarm/stacks/{_REF}/revisions",
     "secrets",
     "configs",
 )

@@ -122,8 +122,9 @@ class UiBackend:
             log.info("page stack %s %s=%s", _who(request, session), what.verb, what.name)
             if what.verb == "remove":
                 await self._stacks.remove(what.name)
-            else:
-                await self._stacks.deploy(what.name, StackFile(file=what.file))
+            elif lines := await self._stacks.deploy(what.name, StackFile(file=what.file), session.user):
+                await _reply(line, msgspec.json.encode(lines))
+                return
             await _reply(line, b"", status=204)
 
     async def _plan(self, what: wire.ChangeStack, line: Channel) -> None:

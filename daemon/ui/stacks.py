@@ -2,6 +2,8 @@
 
 The managers keep no compose file, so the web UI keeps the file of each stack in a config of the swarm. The config
 belongs to the stack, and `docker stack rm` removes both.
+
+A file means what it means to `shoal deploy`, which runs as a subprocess. Without Compose, `docker stack deploy` runs.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import re
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -20,7 +23,7 @@ import msgspec
 
 from api.client.aio import AsyncClient
 from api.client.client import Client
-from api.client.stackcli import stack
+from api.client.stackcli import deploy, has_compose, stack
 from api.client.stackplan import dry_run, evaluate, lines
 from api.client.target import Target
 from api.errors import InvalidArgument, ShoalError, Unavailable, Upstream
@@ -34,6 +37,9 @@ SOURCE = "shoal.stack.file"
 """Label of the config with a stack's compose file."""
 COMMANDS_MAX = 8
 """Plans, deployments and removals that run at the same time."""
+OPTIONS = ("--prune", "--no-build", "--no-project-mounts")
+"""Of `shoal deploy`. The web UI builds no images, and the project's directory is a temporary one."""
+WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
 
 T = TypeVar("T")
 
@@ -42,6 +48,8 @@ class StackFile(Api):
     """The body of `POST /stacks/{name}/plan` and `/deploy`, and the response to `GET /stacks/{name}`."""
 
     file: str = ""
+    fallback: str = ""
+    """In the response: why `docker stack deploy` reads the file; empty if `shoal deploy` does."""
 
 
 class Stacks:
@@ -53,38 +61,59 @@ class Stacks:
         self._socket = Path(socket)
         self._api = api
         self._threads = Pool("stacks", COMMANDS_MAX)
+        self._probes = Pool("compose-probes", 1)
         self._running = 0
 
     async def file(self, name: str) -> StackFile:
         """The compose file of the latest deployment from the web UI; empty if there was none."""
         kept = await self._kept(name)
         latest = max(kept, key=lambda config: config.created_at, default=None)
-        return StackFile(file=base64.b64decode(latest.spec["Data"]).decode() if latest is not None else "")
+        text = base64.b64decode(latest.spec["Data"]).decode() if latest is not None else ""
+        return StackFile(file=text, fallback=await self._fallback(name))
+
+    async def _fallback(self, name: str) -> str:
+        if not re.fullmatch("[a-z0-9][a-z0-9_-]*", name):
+            return "Compose allows no capital letters in a name"
+        found = await self._probes.run(has_compose, self._socket, self._user)
+        return "" if found else WITHOUT_COMPOSE
 
     async def plan(self, name: str, wanted: StackFile) -> list[str]:
         """The changes of a deployment, a line each. Raises as `deploy`."""
         _check(name, wanted.file)
-        return await self._run(partial(self._plan, name, wanted.file))
+        if fallback := await self._fallback(name):
+            changes = await self._run(partial(self._plan, name, wanted.file))
+            return [_warning(fallback), *(changes or ["nothing would change"])]
+        return await self._run(
+            partial(deploy, self._socket, [*OPTIONS, "--dry-run", name], wanted.file, "", self._user)
+        )
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
         with Client(Target(f"unix://{self._socket}")) as client:
             changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
             return list(lines(changes, evaluate(client, changes)))
 
-    async def deploy(self, name: str, wanted: StackFile) -> None:
-        """Services that are no longer in the file are removed.
+    async def deploy(self, name: str, wanted: StackFile, author: str = "") -> list[str]:
+        """Services that are no longer in the file are removed. Returns the output. `author` goes into the history.
 
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
         many commands are running, or if this one does not finish.
         """
         _check(name, wanted.file)
-        await self._run(partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user))
+        output = []
+        if await self._fallback(name):
+            await self._run(
+                partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
+            )
+        else:
+            author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
+            output = await self._run(partial(deploy, self._socket, [*OPTIONS, name], wanted.file, author, self._user))
         try:
             await self._keep(name, wanted.file)
         except ShoalError as error:
             raise Upstream(
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
             ) from error
+        return output
 
     async def remove(self, name: str) -> None:
         await self._run(partial(stack, self._socket, ["rm", name], "", self._user))
@@ -92,6 +121,7 @@ class Stacks:
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""
         await asyncio.to_thread(self._threads.close)  # not on the event loop: a command may be waiting for the API
+        await asyncio.to_thread(self._probes.close)
 
     async def _run(self, command: Callable[[threading.Event], T]) -> T:
         """Run a command in a thread of this class: a compose file can make the CLI block, for example on a pipe.
@@ -124,6 +154,10 @@ class Stacks:
     async def _kept(self, name: str) -> list[SpecView]:
         filters = quote(msgspec.json.encode({"label": [f"{NAMESPACE}={name}", f"{SOURCE}=true"]}))
         return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
+
+
+def _warning(fallback: str) -> str:
+    return f"warning: docker stack deploy reads this file, and does not keep services with their data: {fallback}"
 
 
 def _config_name(name: str, data: bytes) -> str:

@@ -50,7 +50,7 @@ export async function pull(name) {
 }
 
 /** The compose file of a stack, and what can be done with a file: `plan`, `deploy`, `remove`. */
-export const stackFile = async (name) => (await (await answered(`/stacks/${encodeURIComponent(name)}`)).json()).File;
+export const stackFile = async (name) => (await answered(`/stacks/${encodeURIComponent(name)}`)).json();
 
 export async function stack(name, verb, file = "") {
   const text = await (await answered(`/stacks/${encodeURIComponent(name)}/${verb}`,

@@ -1,11 +1,10 @@
-// A stack: its compose file in an editor, what a deployment would change, and how to remove it all.
+// A stack: its compose file in an editor, what a deployment would change, its history, and how to remove it all.
 
-import { stack as ask, stackFile } from "./api.js";
-import { el, fill, plural, section } from "./dom.js";
+import { get, stack as ask, stackFile } from "./api.js";
+import { el, fill, moment, plural, section, table } from "./dom.js";
 import { doing, spot, sure } from "./forms.js";
 
-const EXAMPLE = `version: "3.8"
-services:
+const EXAMPLE = `services:
   web:
     image: nginx:alpine
     ports: ["8080:80"]
@@ -13,23 +12,36 @@ services:
       replicas: 2
 `;
 
+const HISTORY_MS = 3000;
+
+function revisions(name, { Lock, Revisions }) {
+  const rows = Revisions.toReversed().map((each) => [String(each.Number),
+    el("time", { datetime: each.Time, title: each.Time }, moment(Date.parse(each.Time) / 1000)), each.User, each.Commit,
+    each.Result + (each.RollbackTo ? ` (rollback to ${each.RollbackTo})` : ""), each.Changed.join(", ")]);
+  return [Lock && el("p", null, `${Lock.Holder} is deploying this stack.`),
+    table("Revisions", ["Revision", "Time", "User", "Commit", "Result", "Changed services"], rows, { empty: "No deployments are recorded." }),
+    rows.length > 1 && el("p.quiet", null, "To return to a revision, run ", el("code", null, `shoal rollback ${name} REVISION`), ".")];
+}
+
 export function stack({ model, readOnly }, given = "") {
   const known = decodeURIComponent(given);
   const [head, plan, services] = [el("div"), el("div", { role: "status" }), el("div")];
+  const [reader, history] = [el("p.quiet"), el("div.history")];
   const name = el("input", { required: true, pattern: "[A-Za-z0-9][A-Za-z0-9_\\-]*", value: known, readonly: Boolean(known), autocomplete: "off" });
   const file = el("textarea.file", { rows: 16, spellcheck: "false", "aria-label": "Compose file", wrap: "off", readonly: readOnly });
   const [looking, deploying] = ["Preview changes", "Deploy"].map((text) => el("button", { type: "submit" }, text));
   const here = () => [...model.services.values()].filter((each) => each.Stack === (known || name.value));
 
   async function deploy() {
-    await ask(name.value, "deploy", file.value);
-    fill(plan, el("p", null, "Deployed."));
+    fill(plan, el("p", null, "Deploying…"));
+    const lines = await ask(name.value, "deploy", file.value).finally(() => fill(plan));
+    fill(plan, el("p", null, "Deployed."), lines && el("pre.plan", null, lines.join("\n")));
     if (!known) location.hash = `#/stack/${name.value}`;
   }
 
   async function look() {
     const lines = await ask(name.value, "plan", file.value);
-    fill(plan, lines.length ? el("pre.plan", null, lines.join("\n")) : el("p", null, "Nothing would change."));
+    fill(plan, el("pre.plan", null, lines.join("\n")));
   }
 
   const removing = el("button.danger", { type: "button", click: () => doing(removing, async () => {
@@ -43,20 +55,29 @@ export function stack({ model, readOnly }, given = "") {
   const form = el("form.stack", { submit: (event) => {
     event.preventDefault();
     doing(event.submitter, event.submitter === deploying ? deploy : look);
-  } }, el("label", null, el("span", null, "Name"), name), file,
+  } }, el("label", null, el("span", null, "Name"), name), file, reader,
   !readOnly && el("p.row", null, looking, deploying, known && removing), plan);
 
   spot(head, async () => {
-    file.value = known ? await stackFile(known) : EXAMPLE;
+    if (!known) file.value = EXAMPLE;
+    const { File, Fallback } = await stackFile(known || "new");
+    if (known) file.value = File;
+    fill(reader, Fallback
+      ? `docker stack deploy reads this file. It does not keep services with their data, and records no history. ${Fallback}.`
+      : "shoal deploy reads this file, with the meaning that it has for docker compose up.");
     if (known && !file.value) {
       file.placeholder = "This stack was not deployed from this page. Paste its compose file here to change it.";
     }
   });
 
-  return { title: "Stack", close() {}, update() {
+  const follow = () => spot(history, async () => fill(history, ...revisions(known, await get(`swarm/stacks/${encodeURIComponent(known)}/revisions`))));
+  const timer = known && setInterval(follow, HISTORY_MS);
+  if (known) follow();
+
+  return { title: "Stack", close() { clearInterval(timer); }, update() {
     const found = here();
     fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Stack"), el("h1", null, known || "A new stack"));
     fill(services, el("ul.plain", null, found.map((each) => el("li", null, el("a", { href: `#/service/${each.ID}` }, each.Name)))),
       !found.length && el("p.quiet", null, "No services yet."));
-  }, element: el("div.detail", null, head, section("Compose file", form), known && section("Services", services)) };
+  }, element: el("div.detail", null, head, section("Compose file", form), known && section("Services", services), known && section("History", history)) };
 }

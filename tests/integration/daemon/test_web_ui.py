@@ -19,9 +19,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from daemon import VERSION
-from lab.paths import tool
 from tests.browser import Browser, Tab, compute, shown
 from tests.integration.shoald import Api, running
+from tests.support.deploy import docker_with_compose
 from tests.support.doctor import doctor
 from tests.support.web_ui import VISIT, key_link
 from tests.unit.authority import Authority
@@ -247,11 +247,15 @@ services:
 """
 
 
-async def test_a_stack_is_deployed_changed_and_removed(
-    page_api: Api, browser: Browser, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("PATH", f"{tool('docker').parent}:{os.environ['PATH']}")
+@pytest.fixture
+def compose(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    with docker_with_compose() as programs:
+        monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+        yield
 
+
+@pytest.mark.usefixtures("compose")
+async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: Browser) -> None:
     def replicas() -> dict[str, int]:
         found = page_api.ok("GET", "/services", filters='{"label":["com.docker.stack.namespace=store"]}')
         return {each["Spec"]["Name"]: each["Spec"]["Mode"]["Replicated"]["Replicas"] for each in found}
@@ -267,7 +271,8 @@ async def test_a_stack_is_deployed_changed_and_removed(
         tab.complaints.clear()  # the browser notes the refusal, too
         await tab.fill("textarea", SHOP)
         await tab.click("button", "Preview changes")
-        await tab.until_text("service store_web would be made")
+        await tab.until_text("create service store_web")
+        await tab.until_text("shoal deploy reads this file")
         assert replicas() == {}
         await tab.click("button", "Deploy")
         await tab.until_text("Remove the stack")
@@ -281,6 +286,7 @@ async def test_a_stack_is_deployed_changed_and_removed(
         await tab.until_text("Deployed.")
         assert replicas() == {"store_web": 1}
         assert len(page_api.ok("GET", "/configs")) == 1, "the latest file"
+        await tab.until("document.querySelector('.history').innerText.match(/succeeded/g)?.length === 2")
 
         await tab.click("button", "Remove the stack…")
         await tab.click("dialog button", "Remove")

@@ -21,6 +21,7 @@ from api.errors import InvalidArgument
 from base.unprivileged import User
 from lab.paths import tool
 from tests.integration.shoald import Api, running
+from tests.support.deploy import docker_with_compose
 from tests.support.metrics import metrics
 from tests.support.web_ui import VISIT, key_link
 
@@ -142,9 +143,32 @@ def test_a_compose_file_of_the_web_ui_reads_no_files_of_root_s(api: Api, tmp_pat
     assert "permission denied" in told("plan", marker)
     assert "permission denied" in told("deploy", marker)
     assert api.ok("GET", "/configs") == []
-    assert "service shop_web would be made" in told("plan", Path("/etc/hostname"))
+    assert "service shop_web would be made" in (plan := told("plan", Path("/etc/hostname")))
+    assert "docker stack deploy reads this file" in plan
     assert told("deploy", Path("/etc/hostname")).strip() == ""
     assert len(api.ok("GET", "/configs")) == 2, "the note, and the compose file"
+
+
+def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatch: pytest.MonkeyPatch) -> None:
+    def told(verb: str, keys: str) -> str:
+        text = (
+            f"services: {{web: {{image: busybox, init: true, deploy: {{replicas: 0}}, {keys}}}}}\nvolumes: {{data: }}"
+        )
+        enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", DEPLOY, key_link(api), verb, text]
+        return subprocess.run(enter, capture_output=True, text=True, check=True).stdout
+
+    with docker_with_compose() as programs:
+        monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+        (marker := programs / "marker").write_text("A=harmless")
+        marker.chmod(0o600)
+        with running("--ui", f"127.0.0.1:{PAGE}") as api:
+            api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+            assert "permission denied" in told("deploy", f"env_file: {marker}")
+            assert "is on this machine" in told("deploy", "volumes: ['./data:/data']")
+            assert "create service shop_web" in told("plan", "volumes: ['data:/data']")
+            assert "shop is deployed" in told("deploy", "volumes: ['data:/data']")
+            assert api.ok("GET", "/services/shop_web")["Spec"]["Labels"]["shoal.volumes"] == "stay"
+            assert api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"][0]["User"].startswith("web UI: ")
 
 
 def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
