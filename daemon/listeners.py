@@ -52,7 +52,7 @@ async def listen(app: App, config: Config, given: Sequence[socket.socket] = ()) 
     loop = asyncio.get_running_loop()
     security = None
     if config.tls or config.tlsverify:
-        from daemon.ui.address import certified  # late: most daemons do without
+        from daemon.servernames import certified  # late: most daemons do without
 
         security = tls.context(config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None)
         app.know(certified(pem.read(config.tlscert, pem.CERTIFICATE)))

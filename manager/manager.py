@@ -20,7 +20,6 @@ import msgspec
 from cryptography import x509
 
 from api import errors
-from api.rpc.client import call
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer, new_server, service, subject_of
 from api.rpc.swarm_methods import (
@@ -32,12 +31,9 @@ from api.rpc.swarm_methods import (
     RAFT_JOIN,
     RAFT_LEAVE,
 )
-from api.types.dispatch import RaftJoinRequest, RaftJoinResponse, RaftLeaveRequest, RaftLeaveResponse
-from api.types.levels import LEVEL
 from api.types.objects import Cluster, Node
 from api.types.overview import Problem
 from base.clock import Clock
-from base.hostport import joined, split
 from base.supervise import OnFailure, supervised
 from ca.authorities import Authorities
 from ca.autolock import KeySealer
@@ -49,6 +45,7 @@ from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
+from manager.cluster import joining
 from manager.cluster.bootstrap import Bootstrap, own_identity
 from manager.cluster.castore import CaStore
 from manager.cluster.logfiles import LOG_FILE
@@ -64,7 +61,7 @@ from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
 from manager.convergence import Convergence
 from manager.cron.loop import CronLoop
-from manager.dispatcher.dispatcher import Dispatcher, host_of
+from manager.dispatcher.dispatcher import Dispatcher
 from manager.dryrun import DryRun
 from manager.forward import LeaderLink
 from manager.httpproxy.loop import CertificateLoop
@@ -95,12 +92,10 @@ from raft.transport.grpc import GrpcTransport
 log = logging.getLogger(__name__)
 
 CERTIFICATES = "certificates"
-JOIN_TIMEOUT_S, JOIN_PAUSE_S = 30.0, 0.5
 STOP_GRACE_S = 0.5
 REMOVED_POLL_S = 0.5
 VOTE_S, VOTE_POLL_S = 5.0, 0.05
 """After catching up, a member gets its vote at the leader's next look, a second later at most."""
-ADDRESS_POLL_S = 1.0
 
 
 def raft_keys(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> RaftKeys:
@@ -281,7 +276,11 @@ class Manager:
         server.add_generic_rpc_handlers((handler,))
         try:
             await self._listen(server)
-            raft_id = storage.raft_id() or (new_raft_id() if self._founding is not None else await self._ask_to_join())
+            raft_id = storage.raft_id() or (
+                new_raft_id()
+                if self._founding is not None
+                else await joining.ask_to_join(self._config.advertise_addr, self._join_addrs, self._channel)
+            )
             parts = self._parts = self._compose(raft_id, storage)
             handlers = self._handlers(parts)
             ours = {method: entry for method, entry in handlers.items() if entry[0] == MANAGERS}
@@ -342,7 +341,7 @@ class Manager:
         self.store.bind(raft)
         membership = Membership(self.store, raft, self._transport.responds_elsewhere)
         writes = Mutations(self.store, membership, new_token, self._identity.node_id)
-        link = LeaderLink(raft, self._channel, self._heard_of_move)
+        link = LeaderLink(raft, self._channel, partial(joining.learn_address, self.store, self._transport))
         settling = Convergence(self.store).handlers(writes.handlers())
         keepers = {**RootKeeper(self.store).handlers(), **DependencyMutations(self.store).handlers()}
         dispatcher = Dispatcher(
@@ -393,8 +392,8 @@ class Manager:
             **parts.tunnels.handlers(),
             **ImageDirectory(self.store).handlers(),
             **parts.volumes.rpc_handlers(),
-            RAFT_JOIN: (MANAGERS, self._join),
-            RAFT_LEAVE: (MANAGERS, self._leave),
+            RAFT_JOIN: (MANAGERS, partial(joining.serve_join, parts.link)),
+            RAFT_LEAVE: (MANAGERS, partial(joining.serve_leave, parts.link)),
             CONTROL_CALL: (MANAGERS, parts.link.serve),
             DISPATCHER_ATTACH: (NODES, parts.attachments.attach),
             DISPATCHER_DETACH: (NODES, parts.attachments.detach),
@@ -428,7 +427,14 @@ class Manager:
         loops: Loops = {
             "leadership": leadership.run,
             "cluster": lambda: self._follow_cluster(parts.raft),
-            "address": lambda: self._report_address(parts),
+            "address": lambda: joining.report_address(
+                self.store,
+                parts.raft,
+                parts.link,
+                self._identity.node_id,
+                self._config.advertise_addr,
+                self._join_addrs,
+            ),
             "node-health": parts.node_health.run,
             "overview": parts.overview_watch.run,
             "ready": lambda: self._say_when_ready(ready, new),
@@ -484,73 +490,6 @@ class Manager:
                     raft.configure(raft_settings(cluster.spec.raft, self._config.raft))
                     known = cluster
                 await watch.next()
-
-    async def _report_address(self, parts: _Parts) -> None:
-        """Whenever the log has another address for this member: report our address to the leader.
-
-        Nobody reaches a moved member: it may know neither the leader nor the commit index. So it asks all members known
-        to Raft, and compares with Raft's membership as well as with the store.
-        """
-        addr, node_id = self._config.advertise_addr, self._identity.node_id
-        operation = ops.MoveMember(node_id=node_id, addr=addr)
-        async with self.store.watch(("nodes",)) as watch:
-            while True:
-                members = parts.raft.status().members
-                own = members.pop(parts.raft.raft_id, None)
-                node = self.store.view().get(Node, node_id)
-                status = node.manager_status if node is not None else None
-                stale = status is not None and status.raft_id == parts.raft.raft_id and status.addr != addr
-                if stale or (own is not None and own.addr != addr):
-                    others = [member.addr for member in members.values()]
-                    await parts.link.execute_anywhere(operation, [*others, *self._join_addrs])
-                await watch.next(ADDRESS_POLL_S)
-
-    def _heard_of_move(self, operation: ops.MoveMember) -> None:
-        """A moved member may be the reason for a missing leader: nobody reaches it, and it may not know yet that its
-        vote is needed. Answer it at its new address from now on."""
-        node = self.store.view().get(Node, operation.node_id)
-        if node is not None and node.manager_status is not None and node.manager_status.raft_id:
-            self._transport.learn(node.manager_status.raft_id, operation.addr)
-
-    # --- joining and leaving ------------------------------------------------------------------------------------
-
-    async def _ask_to_join(self) -> int:
-        """Ask the known managers for membership; the response is this member's Raft id.
-
-        Unreachable managers, and managers without a leader, are asked again for a while. After a lost answer, the next
-        question takes the lost Raft id back.
-        """
-        deadline = asyncio.get_running_loop().time() + JOIN_TIMEOUT_S
-        last: errors.ShoalError = errors.Unavailable("cannot join: no manager address is known")
-        while self._join_addrs:
-            for addr in self._join_addrs:
-                connection = self._channel(addr)
-                try:
-                    request = RaftJoinRequest(addr=self._config.advertise_addr, level=LEVEL)
-                    return (await call(connection, RAFT_JOIN, request, timeout=JOIN_TIMEOUT_S)).raft_id
-                except errors.ShoalError as error:
-                    last = error
-                finally:
-                    await connection.close()
-            if not isinstance(last, errors.Unavailable) or asyncio.get_running_loop().time() >= deadline:
-                break
-            await asyncio.sleep(JOIN_PAUSE_S)
-        raise last
-
-    async def _join(self, request: RaftJoinRequest, peer: Peer) -> RaftJoinResponse:
-        host, port = split(request.addr)
-        if not port.isdecimal():
-            raise errors.InvalidArgument(f"{request.addr!r} is not host:port")
-        addr = request.addr if host not in ("", "0.0.0.0", "::") else joined(host_of(peer.address), port)
-        joiner = ops.JoinMember(node_id=peer.node_id, addr=addr, level=request.level)
-        response: RaftJoinResponse = await self._running().link.execute(joiner)
-        return response
-
-    async def _leave(self, request: RaftLeaveRequest, peer: Peer) -> RaftLeaveResponse:
-        if request.node_id != peer.node_id:
-            raise errors.Forbidden("a manager can only remove itself")
-        await self._running().link.execute(ops.LeaveMember(node_id=peer.node_id))
-        return RaftLeaveResponse()
 
     def _verify_manager(self, certificate: x509.Certificate, chain_pem: bytes) -> None:
         """Calls reserved for managers are closed to a demoted manager, although its old certificate is still valid.

@@ -197,3 +197,11 @@ async def _abort(context: grpc.aio.ServicerContext, method: Method[Any, Any], er
         error = errors.Internal("internal error; see the manager's log")
     code, details = to_status(error)
     await context.abort(code, details)
+
+
+def host_of(address: str) -> str:
+    """The host of a gRPC peer address: `ipv4:10.0.0.2:41234` -> `10.0.0.2`; empty for anything but an IP address."""
+    family, _, rest = address.partition(":")
+    if family not in ("ipv4", "ipv6"):
+        return ""
+    return rest.rpartition(":")[0].replace("%5B", "").replace("%5D", "").strip("[]")

@@ -46,7 +46,7 @@ class EmbeddedUi:
         use."""
         if not self._config.ui:
             return
-        from daemon.ui.address import LOOPBACK, certified  # late: most daemons do without
+        from daemon.servernames import LOOPBACK, certified  # late: most daemons do without
         from daemon.ui.backend import UiBackend
 
         config = self._config
@@ -78,7 +78,7 @@ class EmbeddedUi:
         return UiKey(address=self._address(), key=self._backend.sessions.new_key(user))
 
     def _address(self) -> str:
-        from daemon.ui.address import found_at
+        from daemon.servernames import found_at
 
         _, address, port = split_host(f"tcp://{self._config.ui}")
         own = "::1" if address == "::" else next(iter(interface_addresses().candidates.values()), "127.0.0.1")

@@ -14,7 +14,7 @@ import msgspec
 
 from api import errors
 from api.rpc.methods import Method
-from api.rpc.server import Handler, Peer
+from api.rpc.server import Handler, Peer, host_of
 from api.rpc.swarm_methods import (
     DISPATCHER_ASSIGNMENTS,
     DISPATCHER_HEARTBEAT,
@@ -499,11 +499,3 @@ def managers_of(view: View) -> list[ManagerPeer]:
         for node in view.all(Node)
         if node.manager_status is not None and node.manager_status.addr
     ]
-
-
-def host_of(address: str) -> str:
-    """The host of a gRPC peer address: `ipv4:10.0.0.2:41234` -> `10.0.0.2`; empty for anything but an IP address."""
-    family, _, rest = address.partition(":")
-    if family not in ("ipv4", "ipv6"):
-        return ""
-    return rest.rpartition(":")[0].replace("%5B", "").replace("%5D", "").strip("[]")

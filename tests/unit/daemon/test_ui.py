@@ -19,8 +19,8 @@ from api.server.app import App
 from api.server.http import Route
 from base.ipc.channel import Channel
 from cli.host.open import link
+from daemon.servernames import certified, found_at
 from daemon.ui import wire
-from daemon.ui.address import certified, found_at
 from daemon.ui.allowed import is_allowed
 from daemon.ui.backend import UiBackend
 from daemon.ui.server import HEADER, UiServer, read_files

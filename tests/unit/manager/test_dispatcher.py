@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 from api import errors
-from api.rpc.server import Peer
+from api.rpc.server import Peer, host_of
 from api.types.dispatch import (
     AssignmentsMessage,
     AssignmentsRequest,
@@ -24,7 +24,7 @@ from api.types.dispatch import (
 from api.types.objects import Node, NodeDescription, NodeState, Task, TaskState, TaskStatus
 from base.supervise import TaskOwner
 from manager.dispatcher.assignments import difference, is_wanted, same_order
-from manager.dispatcher.dispatcher import Dispatcher, host_of
+from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.liveness import Liveness
 from manager.dispatcher.statuses import merged
 from manager.store.store import Store

@@ -1,4 +1,4 @@
-"""Finds the host name for links to the web UI. Pure."""
+"""The names in a server's certificate, and the one to use in links to the web UI. Pure."""
 
 from __future__ import annotations
 
