@@ -41,6 +41,9 @@ GROUPS: Final = {
         "history": Command("list a stack's deployments, and show what they changed", "swarm.deploy.history:main"),
         "rollback": Command("return a whole stack to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
+        "logs": Command("print the logs of a stack or service, from all nodes", "swarm.logs:main"),
+        "exec": Command("run a command in a running task, on any node", "swarm.execute:main"),
+        "forward": Command("forward a local port to a task", "swarm.forward:main"),
         "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),
         "promote": Command("update all tasks of a service to its canary", "swarm.status:promote"),
         "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
@@ -62,6 +65,9 @@ GROUPS: Final = {
         ),
         "recover": Command("list or remove containers that have lost their record", "host.recover:main"),
         "debug": Command("repair overlay networks, or preview rebalancing", "host.debug:main"),
+    },
+    "Shell": {
+        "completion": Command("print the completion script for bash or zsh", "completion:main"),
     },
 }
 COMMANDS: Final = {name: command for group in GROUPS.values() for name, command in group.items()}

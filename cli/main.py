@@ -36,6 +36,15 @@ def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
 def _dispatch(words: list[str]) -> int:
     if output.program == "shoald" and words[0].startswith("-"):
         return _daemon_help()
+    if words[:1] == ["__complete"]:
+        from cli.completion import complete
+
+        target, rest = _leading_target(words[1:-1])
+        output.write(
+            sys.stdout,
+            "".join(f"{each}\n" for each in complete([*rest[:1], *target * bool(rest), *rest[1:], *words[1:][-1:]])),
+        )
+        return 0
     target, words = _leading_target(words)
     if words[:1] == ["help"] and words[1:]:
         words = [*words[1:], "--help"]

@@ -106,8 +106,8 @@ def man() -> Iterator[str]:
         for each in program.arguments:
             yield f".TP\n\\fB{roff(each.usage)}\\fR\n{roff(each.help)}"
 
-    yield '.TH SHOALD 8 "" Shoal\n.SH NAME\nshoald \\- container engine and swarm orchestrator'
-    yield ".SH SYNOPSIS\n.B shoald\n[OPTIONS]\n.br\n.B shoald\nCOMMAND [OPTIONS]"
+    yield '.TH SHOALD 8 "" Shoal\n.SH NAME\nshoald, shoal \\- container engine and swarm orchestrator'
+    yield ".SH SYNOPSIS\n.B shoald\n[OPTIONS]\n.br\n.B shoal\nCOMMAND [OPTIONS]"
     yield ".SH DESCRIPTION\nWithout a command, shoald runs the daemon, which serves the Docker Engine API.\n.SH OPTIONS"
     yield from options(daemon())
     yield ".SH COMMANDS"

@@ -82,7 +82,7 @@ class SocketTransport:
         """Each connection is closed by its user."""
 
 
-def splice(client: socket.socket, server: socket.socket, *, until_both_end: bool = False) -> None:
+def splice(client: socket.socket, server: socket.socket) -> None:
     """Copy in both directions until the server's output ends. The end of one side's output is passed on.
 
     Raises OSError.
@@ -92,7 +92,7 @@ def splice(client: socket.socket, server: socket.socket, *, until_both_end: bool
     reading = set(other)
     for each in other:
         each.setblocking(False)
-    while server in reading or (until_both_end and reading):
+    while server in reading:
         moved = False
         for source, sink in other.items():
             with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):

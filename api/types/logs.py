@@ -7,8 +7,13 @@ from collections.abc import Iterable
 
 import msgspec
 
-from api.types.base import Record
+from api.types.base import Api, Record
 
+INCOMPLETE = (
+    "rpc error: code = Unknown desc = warning: incomplete log stream. some logs could not be retrieved for the "
+    "following reasons: "
+)
+"""The beginning of `LogsMessage.incomplete`, in dockerd's words."""
 SEEN_MAX = 10_000
 """Number of remembered cursors; the tasks with the latest lines stay."""
 
@@ -112,3 +117,20 @@ def advance(seen: dict[str, LogCursor], pieces: Iterable[LogPiece]) -> None:
             seen[piece.task_id] = cursor
     while len(seen) > SEEN_MAX:
         del seen[next(iter(seen))]
+
+
+class LogLineView(Api, kw_only=True):
+    time: int
+    """Nanoseconds since 1970, by the node's clock."""
+    data: bytes
+    stderr: bool
+
+
+class LogBatchView(Api, kw_only=True, omit_defaults=True):
+    """A line of the response to `GET /swarm/logs`: output of one task, or what is missing of a service's logs."""
+
+    service_id: str
+    task_id: str = ""
+    node_id: str = ""
+    lines: list[LogLineView] = []
+    error: str = ""

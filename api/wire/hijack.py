@@ -23,7 +23,7 @@ HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\n"
 _AS_GRPC = b"POST /grpc HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nX-Upgrade: h2c\r\n\r\n"
 
 _TAKES_OVER = re.compile(
-    rb"POST [^ ]*/(?:containers/(?:task/)?[^/ ?]+/attach|exec/(?:task/[^/ ?]+/)?[^/ ?]+/start)"
+    rb"POST [^ ]*/(?:containers/(?:task/)?[^/ ?]+/(?:attach|connect)|exec/(?:task/[^/ ?]+/)?[^/ ?]+/start)"
     rb"(?:\?[^ ]*)? HTTP/1\.[01]\r\n"
 )
 _UPGRADE = re.compile(rb"\r\nupgrade:[ \t]*(tcp|h2c)[ \t]*(?=\r\n)", re.IGNORECASE)

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from api.client.client import Client
-from api.types.swarm_views import ServiceView, TaskView
+import argparse
+
+from api.client.client import Client, segment
+from api.errors import Conflict, NotFound
+from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
-from cli.swarm.connection import not_empty
+from cli import output
+from cli.parser import NODE, Parser, suggestion
+from cli.swarm.connection import not_empty, service_path
 from cli.swarm.deploy.model import STACK
 
 
@@ -20,3 +25,44 @@ def tasks_of(client: Client, service_id: str) -> list[TaskView]:
     """The oldest first."""
     tasks = client.get("/tasks", list[TaskView], filters={"service": [service_id]})
     return sorted(tasks, key=lambda task: parse_time(task.created_at))
+
+
+def services_named(client: Client, name: str) -> list[ServiceView]:
+    """Those of a stack, or one service. Raises NotFound."""
+    return services_of_stack(client, name) or [service_named(client, name)]
+
+
+def service_named(client: Client, name: str) -> ServiceView:
+    """Raises NotFound with a suggestion."""
+    try:
+        return client.get(service_path(name), ServiceView)
+    except NotFound as error:
+        specs = [each.spec for each in client.get("/services", list[ServiceView])]
+        stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK, "") for spec in specs}
+        if members := sorted(service for service, stack in stacks.items() if stack == name):
+            raise NotFound(f"{name} is a stack. Choose one of its services: {', '.join(members)}") from None
+        hint = suggestion(name, [*stacks, *stacks.values()])
+        raise NotFound(error.message + hint) from None
+
+
+def add_task_arguments(parser: Parser) -> None:
+    """For `running_task`."""
+    parser.add_argument("--slot", type=int, help="use this replica (default: the first that runs)")
+    parser.add_argument("--node", metavar=NODE, help="use a task on this node")
+
+
+def running_task(client: Client, given: argparse.Namespace) -> TaskView:
+    """Raises NotFound or Conflict."""
+    service = service_named(client, given.service)
+    node = client.get(f"/nodes/{segment(given.node)}", NodeView).id if given.node else None
+    tasks = [
+        task
+        for task in tasks_of(client, service.id)
+        if task.status.state == task.desired_state == "running"
+        and given.slot in (None, task.slot)
+        and node in (None, task.node_id)
+    ]
+    if not tasks:
+        where = f" in slot {given.slot}" * (given.slot is not None) + f" on {given.node}" * bool(node)
+        raise Conflict(f"{service.spec['Name']} has no running task{where}: {output.program} status says why")
+    return min(tasks, key=lambda task: task.slot or 0)

@@ -85,7 +85,9 @@ def _parser() -> Parser:
         each.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
         each.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
         each.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
-        each.add_argument("--node", default="", help="the node to use; by default the node with the service's volumes")
+        each.add_argument(
+            "--node", default="", metavar=NODE, help="the node to use; by default the node with the service's volumes"
+        )
         each.set_defaults(volume=[], keep="", snapshot="", to="", replace=False, new_repository=False)
     for each in (backup, restore):
         each.add_argument("--volume", action="append", help="only this volume; can be repeated")

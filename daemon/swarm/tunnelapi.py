@@ -16,6 +16,7 @@ from api.server.requestkeys import LINGER_S
 from api.server.routers import container
 from api.server.routers import exec as exec_router
 from daemon.engine import Engine
+from daemon.swarm import portforward
 
 LINGER_MAX_S = 3600.0
 """The manager closes a tunnel once its client, however slow, has read all output."""
@@ -44,6 +45,7 @@ class TunnelApi:
         self._execs = engine.containers.execs
         routes = [*container.routes(engine.containers), *exec_router.routes(self._execs)]
         self._routes = [route for route in routes if (route.method, route.path) in OPEN]
+        self._routes += portforward.routes(engine.containers.inspect)
         self._apps: WeakSet[App] = WeakSet()
         """One a connection, and gone with it."""
 

@@ -20,7 +20,7 @@ from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import LOGS_PUBLISH, LOGS_SUBSCRIBE, MANAGERS, NODES
 from api.types.levels import LOGS_LEVEL
-from api.types.logs import LogPiece, LogsMessage, LogsOrder, LogsPublish, LogsTaken, LogsWanted, advance
+from api.types.logs import INCOMPLETE, LogPiece, LogsMessage, LogsOrder, LogsPublish, LogsTaken, LogsWanted, advance
 from api.types.objects import Node, NodeState, Task, TaskState
 from base.ids import swarm_id
 from manager.dispatcher.sessions import Session, Sessions
@@ -31,11 +31,6 @@ from manager.store.watch import Changes
 RESPONSE_S = 5.0
 """A silent node, unless known to be down, gets this time before its logs are given up. A node on its way to a new
 leader is back by then."""
-INCOMPLETE = (
-    "rpc error: code = Unknown desc = warning: incomplete log stream. some logs could not be retrieved for the "
-    "following reasons: {}"
-)
-"""In dockerd's words."""
 
 
 class _Order(msgspec.Struct):
@@ -147,7 +142,7 @@ class Subscription:
                     async with asyncio.timeout_at(self._next_look()):
                         await self._news.wait()
             if self._reasons:
-                yield LogsMessage(incomplete=INCOMPLETE.format(", ".join(self._reasons)))
+                yield LogsMessage(incomplete=INCOMPLETE + ", ".join(self._reasons))
         finally:
             for _, taken in self._given:
                 _set(taken)

@@ -81,6 +81,10 @@ class SshHost:
             server.kill()
             server.wait()
 
+    def logins(self) -> int:
+        """The number of SSH connections so far."""
+        return (self._directory / "log").read_text().count("Accepted publickey")
+
     def docker(self, *args: str, data: bytes = b"", path: str = "") -> subprocess.CompletedProcess[bytes]:
         """Today's docker CLI. `path`: the engine's socket, where the remote side's DOCKER_HOST shall not count."""
         environment = base_environment()

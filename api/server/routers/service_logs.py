@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from contextlib import AsyncExitStack, aclosing
 
+import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
@@ -12,12 +14,14 @@ from api.server.backends import ClusterBackend
 from api.server.http import Route, stream_type, text
 from api.server.queries import log_options
 from api.server.streams import send_all
-from api.types.logs import LogPiece, LogsMessage, LogsWanted
+from api.types.logs import INCOMPLETE, LogBatchView, LogLineView, LogPiece, LogsMessage, LogsWanted
 from api.types.stream import LogOptions
 from api.wire.loglines import details_of, dressed
 from api.wire.stdcopy import frame
+from base.supervise import TaskOwner
 from base.text import whole
 
+JSON_LINES = "application/x-ndjson"
 CONTEXT = "com.docker.swarm."
 STDOUT, STDERR, SYSTEM = 1, 2, 3
 """Streams of the multiplexed form. A frame on the last stream is an error, and ends the docker CLI's reading."""
@@ -38,6 +42,20 @@ def routes(backend: ClusterBackend) -> list[Route]:
         wanted = _wanted(options, service_id=task.service_id, task_id=task.id)
         return await respond(request, options, wanted, tty=task.spec.container_spec.tty)
 
+    async def of_services(request: web.Request) -> web.StreamResponse:
+        """One stream for a whole stack: an SSH connection carries only ten."""
+        options, control = _options(request), backend.control()
+        async with AsyncExitStack() as stack:
+            sources = {}
+            for ref in text(request, "services").split(","):
+                if not ref:
+                    raise InvalidArgument("services must be names or IDs, separated by commas")
+                service = await control.get_service(ref)
+                messages = control.logs(_wanted(options, service_id=service.id))
+                sources[service.id] = await stack.enter_async_context(aclosing(messages))
+                await anext(messages)
+            return await send_all(request, await stack.enter_async_context(aclosing(_merged(sources))), JSON_LINES)
+
     async def respond(
         request: web.Request, options: LogOptions, wanted: LogsWanted, *, tty: bool
     ) -> web.StreamResponse:
@@ -49,6 +67,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
     return [
         Route("GET", "/services/{id}/logs", of_service),
         Route("GET", "/tasks/{id}/logs", of_task),
+        Route("GET", "/swarm/logs", of_services),
     ]
 
 
@@ -102,3 +121,48 @@ def _lines(piece: LogPiece, options: LogOptions, service_id: str, *, framed: boo
         data = dressed(line.data, line.time_ns, timestamps=options.timestamps, details=details)
         texts.append(frame(STDERR if line.stderr else STDOUT, data) if framed else data)
     return b"".join(texts)
+
+
+async def _merged(sources: Mapping[str, AsyncIterator[LogsMessage]]) -> AsyncGenerator[bytes, None]:
+    """`sources`: by service ID. Each is read only as fast as the client reads."""
+    owner, pending = TaskOwner("service-logs"), {}
+
+    def read(service_id: str) -> None:
+        pending[owner.spawn(_next_batches(service_id, sources[service_id]), name="read")] = service_id
+
+    try:
+        for service_id in sources:
+            read(service_id)
+        while pending:
+            done, _ = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                service_id, batches = pending.pop(task), task.result()
+                if batches is not None:
+                    read(service_id)
+                if batches:
+                    yield msgspec.json.Encoder().encode_lines(batches)
+    finally:
+        await owner.close()
+
+
+async def _next_batches(service_id: str, messages: AsyncIterator[LogsMessage]) -> list[LogBatchView] | None:
+    """None after the last."""
+    try:
+        message = await anext(messages, None)
+    except ShoalError as error:
+        return [LogBatchView(service_id=service_id, error=error.message)]
+    if message is None:
+        return None
+    batches = [
+        LogBatchView(
+            service_id=service_id,
+            task_id=piece.task_id,
+            node_id=piece.node_id,
+            lines=[LogLineView(time=each.time_ns, data=each.data, stderr=each.stderr) for each in piece.lines],
+        )
+        for piece in message.pieces
+        if piece.lines
+    ]
+    if message.incomplete:
+        batches.append(LogBatchView(service_id=service_id, error=message.incomplete.removeprefix(INCOMPLETE)))
+    return batches

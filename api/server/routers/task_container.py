@@ -72,11 +72,21 @@ def routes(backend: ClusterBackend) -> list[Route]:
             await _join(connection, head.rest, tunnel)
             return connection.response
 
+    async def connect(request: web.Request) -> web.StreamResponse:
+        async with backend.control().tunnel(request.match_info["id"]) as (container_id, tunnel):
+            head = await _ask(request, tunnel, f"containers/{container_id}/connect", b"")
+            if head.status != 200:
+                return await _response(request, head, tunnel)
+            connection = await hijack(request, framed=False)
+            await _join(connection, head.rest, tunnel)
+            return connection.response
+
     return [
         Route("GET", "/containers/task/{id}/{what:json|logs|stats|top}", of_container),
         Route("POST", "/containers/task/{id}/{what:exec}", of_container),
         Route("POST", "/containers/task/{id}/{what:resize}", of_container),
         Route("POST", "/containers/task/{id}/attach", attach),
+        Route("POST", "/containers/task/{id}/connect", connect),
         Route("GET", "/exec/task/{id}/{exec}/{what:json}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/{what:resize}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/start", start),

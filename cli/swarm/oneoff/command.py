@@ -84,7 +84,7 @@ def _run(client: Client, given: argparse.Namespace) -> int:
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,
-        env=[_variable(each) for each in given.env],
+        env=[variable(each) for each in given.env],
         user=given.user,
         workdir=given.workdir,
         tty=terminal.has_terminal() and not given.no_tty,
@@ -100,7 +100,7 @@ def _run(client: Client, given: argparse.Namespace) -> int:
         _remove(client, spec.name)
 
 
-def _variable(text: str) -> str:
+def variable(text: str) -> str:
     if "=" not in text and text not in os.environ:
         raise InvalidArgument(f"cannot pass on the variable {text}: it is not set. Use --env {text}=VALUE")
     return text if "=" in text else f"{text}={os.environ[text]}"

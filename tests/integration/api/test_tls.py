@@ -5,12 +5,14 @@ from __future__ import annotations
 import hashlib
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from lab.paths import base_environment, newer
+from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 from tests.unit.authority import Authority
 
@@ -23,7 +25,17 @@ class Remote:
 
     def __init__(self, api: Api, directory: Path) -> None:
         self._enter = ["nsenter", "-t", str(api.pid), "-n"]
-        self._directory = directory
+        self.api, self._directory = api, directory
+
+    def shoal(self, *words: str, data: bytes = b"", certified: bool = True) -> subprocess.CompletedProcess[bytes]:
+        """With a docker context."""
+        name, at = f"certified-{certified}", self._directory
+        files = f"ca={at}/ca.pem" + f",cert={at}/client.pem,key={at}/client.key" * certified
+        environment = base_environment() | {"DOCKER_CONFIG": str(at / "config")}
+        create = [newer("docker"), "context", "create", name, "--docker", f"host=tcp://localhost:{PORT},{files}"]
+        subprocess.run(create, env=environment, capture_output=True, check=False)
+        command = [*self._enter, sys.executable, "-m", "cli", "--context", name, *words]
+        return subprocess.run(command, input=data, capture_output=True, env=environment, timeout=60)
 
     def run(self, *args: str, data: bytes = b"", certified: bool = True) -> subprocess.CompletedProcess[bytes]:
         files = ["--tlscacert", str(self._directory / "ca.pem")]
@@ -62,3 +74,14 @@ def test_the_end_of_input_is_reported_and_output_goes_on(remote: Remote) -> None
     assert done.stdout.split() == [b"got", b"all", hashlib.sha256(data).hexdigest().encode(), b"/data"]
     back = remote.run("run", "--rm", "-i", "busybox", "cat", data=data)
     assert back.stdout == data
+
+
+def test_shoal_uses_the_certificates_of_a_context(remote: Remote) -> None:
+    remote.api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+    assert remote.run("service", "create", "-d", "--init", "--name=app", "busybox", "sleep", "1d").returncode == 0
+    until(lambda: b"1/1" in remote.shoal("status").stdout or None, timeout_s=60, what="the task")
+    data = os.urandom(3_000_000)
+    done = remote.shoal("exec", "app", "--", "cat", data=data)
+    assert (done.returncode, done.stdout == data) == (0, True), done.stderr
+    refused = remote.shoal("status", certified=False)
+    assert (refused.returncode, b"cannot reach the daemon" in refused.stderr) == (1, True), refused

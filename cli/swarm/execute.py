@@ -1,0 +1,86 @@
+"""`shoal exec SERVICE -- COMMAND`: a command in a running task, on whichever node that is."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import signal
+import time
+from collections.abc import Sequence
+from typing import Final, NoReturn
+
+from api.client.client import Client
+from api.errors import ShoalError, Unavailable
+from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
+from cli import output
+from cli.parser import SERVICE, Parser
+from cli.swarm.connection import connect
+from cli.swarm.oneoff import terminal
+from cli.swarm.oneoff.command import FAILED, variable
+from cli.swarm.services import add_task_arguments, running_task
+
+SHELL: Final = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"]
+EXIT_S: Final = 5.0
+"""From the end of the output until the exit status is known."""
+
+
+def main(words: Sequence[str]) -> NoReturn:
+    """Exits with the command's status."""
+    parser = Parser(
+        "exec",
+        "Run a command in a running task of a service, on any node.",
+        ["shop_web", "shop_db -- psql -U postgres", "shop_web --slot 2 -- cat /etc/hosts"],
+    )
+    add = parser.add_argument
+    add("service", metavar=SERVICE, help="name or ID, such as shop_web")
+    add("command", nargs="*", help="after -- (default: a shell)")
+    add("-e", "--env", action="append", default=[], help="NAME=VALUE, or NAME to pass on your own value; repeatable")
+    add("-u", "--user", default="", help="instead of the service's user")
+    add("-w", "--workdir", default="", help="instead of the service's working directory")
+    add("-T", "--no-tty", action="store_true", help="allocate no terminal, even if input and output are one")
+    add_task_arguments(parser)
+    parser.add_target()
+    at = words.index("--") if "--" in words else len(words)
+    given = parser.parse(words[:at])
+    given.command += words[at + 1 :]
+    try:
+        with terminal.exiting_on_signals(), connect(given, changes=True) as client:
+            status = _execute(client, given)
+    except ShoalError as error:
+        output.error(error.message)
+        status = FAILED
+    except BrokenPipeError:
+        status = 128 + signal.SIGPIPE
+    raise SystemExit(status)
+
+
+def _execute(client: Client, given: argparse.Namespace) -> int:
+    task, tty = running_task(client, given), terminal.has_terminal() and not given.no_tty
+    size = list(reversed(os.get_terminal_size(terminal.STDOUT))) if tty else None
+    body = ExecBody(
+        cmd=given.command or SHELL,
+        env=[variable(each) for each in given.env],
+        user=given.user,
+        working_dir=given.workdir,
+        tty=tty,
+        console_size=size,
+        attach_stdin=True,
+        attach_stdout=True,
+        attach_stderr=True,
+    )
+    path = f"/exec/task/{task.id}/{client.post(f'/containers/task/{task.id}/exec', ExecResponse, body).id}"
+
+    def resize(rows: int, columns: int) -> bool:
+        with contextlib.suppress(ShoalError):  # the command has ended
+            client.request("POST", f"{path}/resize", h=rows, w=columns)
+        return True
+
+    with client.hijack(f"{path}/start", ExecStartBody(tty=tty)) as stream:
+        terminal.pump(stream, terminal=tty, resize=resize)
+    deadline = time.monotonic() + EXIT_S
+    while (state := client.get(f"{path}/json", ExecInspect)).running or state.exit_code is None:
+        if time.monotonic() > deadline:
+            raise Unavailable("lost the connection to the command, which may still be running")
+        time.sleep(0.05)
+    return state.exit_code

@@ -1,0 +1,92 @@
+"""`shoal forward SERVICE PORT`: a local port that leads to a port of a task, which need not be published."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import socket
+import struct
+import threading
+from collections.abc import Sequence
+
+from api.client.client import Client
+from api.client.transport import splice
+from api.errors import Conflict, InvalidArgument, ShoalError
+from cli import output
+from cli.parser import SERVICE, Parser
+from cli.swarm.connection import connect
+from cli.swarm.oneoff.terminal import exiting_on_signals
+from cli.swarm.services import add_task_arguments, running_task
+
+
+def main(words: Sequence[str]) -> str:
+    """Runs until Ctrl-C."""
+    parser = Parser(
+        "forward",
+        "Forward a local TCP port to a port of a running task, until Ctrl-C. The port need not be published.",
+        ["shop_db 5432", "shop_web 8080:80", "shop_web 0:80 --slot 2"],
+    )
+    parser.add_argument("service", metavar=SERVICE, help="name or ID")
+    parser.add_argument(
+        "port", metavar="[LOCAL:]PORT", help="the task's port, after a different local one; 0 picks one"
+    )
+    parser.add_argument("--address", default="127.0.0.1", help="the local address to listen on (default 127.0.0.1)")
+    add_task_arguments(parser)
+    parser.add_target()
+    given = parser.parse(words)
+    local, port = ports_of(given.port)
+    with exiting_on_signals(), connect(given, changes=True) as client:
+        forwarder = _Forwarder(client, given, port)
+        with _listen(given.address, local) as listener:
+            address = f"[{given.address}]" if ":" in given.address else given.address
+            output.say(f"forwarding {address}:{listener.getsockname()[1]} to port {port} of {given.service}")
+            while True:
+                threading.Thread(target=forwarder.serve, args=(listener.accept()[0],), daemon=True).start()
+
+
+def ports_of(text: str) -> tuple[int, int]:
+    """The local port and the task's. Raises InvalidArgument."""
+    parts = text.split(":")
+    if len(parts) > 2 or not all(each.isdecimal() and int(each) < 1 << 16 for each in parts) or not int(parts[-1]):
+        raise InvalidArgument(f"invalid port {text}: use PORT or LOCAL:PORT, such as 5432 or 8080:80")
+    return int(parts[0]), int(parts[-1])
+
+
+def _listen(address: str, port: int) -> socket.socket:
+    try:
+        return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
+    except OSError as error:
+        raise Conflict(f"cannot listen on port {port}: {error.strerror}. Choose another with LOCAL:PORT") from None
+
+
+class _Forwarder:
+    """Keeps to one task, and chooses again when that fails."""
+
+    def __init__(self, client: Client, given: argparse.Namespace, port: int) -> None:
+        self._client, self._given, self._port = client, given, port
+        self._task = running_task(client, given).id
+        self._lock = threading.Lock()
+
+    def serve(self, local: socket.socket) -> None:
+        with local:
+            try:
+                with self._connect() as remote:
+                    local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    splice(local, remote)
+            except ShoalError as error:
+                output.warn(error.message)
+                with contextlib.suppress(OSError):  # a reset, which no client takes for an empty response
+                    local.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            except OSError:
+                pass  # either side has reset the connection
+
+    def _connect(self) -> socket.socket:
+        task = self._task
+        try:
+            return self._client.hijack(f"/containers/task/{task}/connect", port=self._port)
+        except ShoalError:
+            with self._lock:
+                self._task = running_task(self._client, self._given).id
+            if self._task == task:
+                raise
+        return self._client.hijack(f"/containers/task/{self._task}/connect", port=self._port)

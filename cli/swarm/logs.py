@@ -1,0 +1,222 @@
+"""`shoal logs STACK|SERVICE`: the output of all tasks, in the order of time."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import queue
+import re
+import sys
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from api.client.client import Client
+from api.client.responses import decode
+from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.types.logs import LogBatchView
+from api.types.swarm_views import NodeView, ServiceView, TaskView
+from base.clock import NS, parse_moment, rfc3339nano
+from cli import output
+from cli.parser import SERVICE, STACK, Parser
+from cli.swarm.connection import connect
+from cli.swarm.services import services_named
+
+QUIET_S: Final = 0.2
+HOLD_S: Final = 2.0
+"""With --follow, lines are held back to be sorted: until none has come for `QUIET_S`, but no longer than this."""
+COLOURS: Final = ("36", "33", "32", "35", "34")
+_CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0a-\x1f\x7f-\x9f]")
+
+
+class Line(NamedTuple):
+    time: int
+    source: str
+    data: bytes
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "logs",
+        "Print the logs of all tasks of a stack or service, from all nodes, in the order of time.",
+        ["shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t"],
+    )
+    add = parser.add_argument
+    add("name", metavar=f"{STACK}|{SERVICE}", help="a stack's name, or a service's name or ID")
+    add("-f", "--follow", action="store_true", help="also print new lines, until Ctrl-C")
+    add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
+    add("--grep", metavar="PATTERN", help="only lines that match this regular expression")
+    add("-n", "--tail", type=int, metavar="LINES", help="only the last lines of each task, before --grep")
+    add("-t", "--timestamps", action="store_true", help="print the time of each line")
+    parser.add_target()
+    return parser
+
+
+def main(words: Sequence[str]) -> str:
+    """Raises Unavailable, after the other lines, if some logs are missing."""
+    given = _parser().parse(words)
+    since, pattern = since_of(given.since, time.time_ns()), pattern_of(given.grep)
+    with connect(given, changes=False) as client:
+        services = services_named(client, given.name)
+        _print(client, services, given, since, pattern)
+    return ""
+
+
+def since_of(text: str | None, now: int) -> int:
+    """A time without a zone is local, as for docker. Raises InvalidArgument."""
+    try:
+        if text and re.match(r"\d{4}-", text):
+            return max(int(datetime.fromisoformat(text).timestamp() * 1e6) * 1000, 0)
+        hours = re.sub(r"^(\d+)d$", lambda found: f"{int(found[1]) * 24}h", text or "0")
+        return max(parse_moment(hours, now), 0)
+    except (ValueError, OverflowError):
+        raise InvalidArgument(
+            f"invalid --since {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
+        ) from None
+
+
+def pattern_of(text: str | None) -> re.Pattern[str] | None:
+    """Raises InvalidArgument."""
+    try:
+        return None if text is None else re.compile(text)
+    except re.error as error:
+        raise InvalidArgument(f"invalid --grep {text}: {error}") from None
+
+
+def _print(
+    client: Client,
+    services: Sequence[ServiceView],
+    given: argparse.Namespace,
+    since: int,
+    pattern: re.Pattern[str] | None,
+) -> None:
+    names, joiner, missing = _Names(client, services), Joiner(), []
+    query = {"follow": given.follow, "tail": given.tail, "since": f"{since // NS}.{since % NS:09d}"}
+    printer = _Printer(timestamps=given.timestamps)
+    held: list[Line] = []
+    for batch in _batches(client, {"services": ",".join(each.id for each in services), **query}):
+        if batch is None:
+            if given.follow:
+                printer.print(held)
+                held.clear()
+        elif batch.error:
+            missing.append(f"{names.service(batch)}: {names.with_hostnames(batch.error)}")
+            output.warn(*missing[-1:] if given.follow else ())
+        else:
+            held += _matching(joiner.lines(batch, names.task(batch)), pattern)
+    printer.print([*held, *_matching(joiner.rest(), pattern)])
+    if missing:
+        raise Unavailable("\n".join(["some logs are missing:", *missing]))
+
+
+def _matching(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:
+    return [each for each in lines if pattern is None or pattern.search(each.data.decode(errors="replace"))]
+
+
+def _batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView | None]:
+    """None: it is time to print. A broken connection becomes a batch with an error."""
+    arrived: queue.Queue[LogBatchView | None] = queue.Queue(64)
+
+    def receive() -> None:
+        rest = b""
+        try:
+            for data in client.stream("/swarm/logs", stdout=1, stderr=1, **query):
+                *lines, rest = (rest + data).split(b"\n")
+                for line in lines:
+                    arrived.put(decode(line, LogBatchView))
+        except ShoalError as error:
+            arrived.put(LogBatchView(service_id="", error=error.message))
+        finally:
+            arrived.put(None)
+
+    threading.Thread(target=receive, name="logs", daemon=True).start()
+    printed = time.monotonic()
+    while True:
+        with contextlib.suppress(queue.Empty):
+            if (batch := arrived.get(timeout=QUIET_S)) is None:
+                return
+            yield batch
+            if time.monotonic() - printed < HOLD_S:
+                continue
+        yield None
+        printed = time.monotonic()
+
+
+class Joiner:
+    """Joins the parts in which a long line is logged. Pure."""
+
+    def __init__(self) -> None:
+        self._begun: dict[tuple[str, bool], Line] = {}
+
+    def lines(self, batch: LogBatchView, source: str) -> list[Line]:
+        complete = []
+        for part in batch.lines:
+            key = (batch.task_id, part.stderr)
+            line = self._begun.pop(key, Line(part.time, source, b""))
+            line = line._replace(data=line.data + part.data)
+            if line.data.endswith(b"\n"):
+                complete.append(line._replace(data=line.data[:-1].removesuffix(b"\r")))
+            else:
+                self._begun[key] = line
+        return complete
+
+    def rest(self) -> list[Line]:
+        """Last lines that have no newline."""
+        return list(self._begun.values())
+
+
+class _Names:
+    def __init__(self, client: Client, services: Sequence[ServiceView]) -> None:
+        self._client = client
+        self._services = {each.id: str(each.spec["Name"]) for each in services}
+        self._tasks: dict[str, int] = {}
+        self._nodes: dict[str, str] = {}
+        self._load()
+
+    def _load(self) -> None:
+        """During an election, IDs have to do."""
+        with contextlib.suppress(ShoalError):
+            self._nodes |= {each.id: each.description.hostname for each in self._client.get("/nodes", list[NodeView])}
+            tasks = self._client.get("/tasks", list[TaskView], filters={"service": list(self._services)})
+            self._tasks |= {each.id: each.slot or 0 for each in tasks}
+
+    def service(self, batch: LogBatchView) -> str:
+        return self._services.get(batch.service_id, "all services")
+
+    def task(self, batch: LogBatchView) -> str:
+        if batch.task_id not in self._tasks:
+            self._load()
+        slot = self._tasks.setdefault(batch.task_id, 0)
+        return f"{self.service(batch)}{f'.{slot}' * bool(slot)}@{self._nodes.get(batch.node_id) or batch.node_id}"
+
+    def with_hostnames(self, text: str) -> str:
+        return re.sub(r"\b[a-z0-9]{25}\b", lambda found: self._nodes.get(found[0]) or found[0], text)
+
+
+class _Printer:
+    """A pipe gets the bytes as they were logged. A terminal gets no control characters."""
+
+    def __init__(self, *, timestamps: bool) -> None:
+        self._timestamps = timestamps
+        self._colours: dict[str, str] = {}
+
+    def print(self, lines: Sequence[Line]) -> None:
+        for source in sorted({line.source for line in lines}):
+            self._colours.setdefault(source, COLOURS[len(self._colours) % len(COLOURS)])
+        width, terminal = max(map(len, self._colours), default=0), sys.stdout.isatty()
+        prefixes = {
+            source: output.styled(f"{output.printable(source):<{width}} | ", colour, sys.stdout).encode()
+            for source, colour in self._colours.items()
+        }
+        try:
+            for line in sorted(lines, key=lambda each: each.time):
+                data = _CONTROL.sub("", line.data.decode(errors="replace")).encode() if terminal else line.data
+                stamp = f"{rfc3339nano(line.time)} ".encode() if self._timestamps else b""
+                sys.stdout.buffer.write(prefixes[line.source] + stamp + data + b"\n")
+            sys.stdout.buffer.flush()
+        except BrokenPipeError:  # as with `| head`
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            raise SystemExit(0) from None

@@ -1,0 +1,109 @@
+"""Spec differences, progress, colour and log lines."""
+
+import io
+import os
+import pty
+
+import pytest
+
+from api.errors import InvalidArgument
+from api.types import lenient
+from api.types.logs import LogBatchView, LogLineView
+from api.types.swarm import ServiceSpec
+from api.wire.specdiff import differences
+from cli import output
+from cli.progress import Progress
+from cli.swarm.forward import ports_of
+from cli.swarm.logs import Joiner, since_of
+
+SPEC = """{"Labels": {"shoal.backup.repository": "rest:https://me:%s@host/", "app.token": "%s"},
+"TaskTemplate": {"LogDriver": {"Name": "splunk", "Options": {"splunk-token": "%s"}}, "ContainerSpec": {
+    "Image": "app", "Env": ["PASSWORD=%s"], "Args": ["-p%s"], "Command": ["%s"], "Healthcheck": {"Test": ["CMD", "%s"]},
+    "Mounts": [{"Target": "/a", "VolumeOptions": {"DriverConfig": {"Options": {"o": "password=%s"}}}}]}}}"""
+
+
+def spec(text):
+    return lenient.decode(text.encode(), ServiceSpec)
+
+
+def test_a_difference_hides_passwords_unless_asked():
+    empty, old, new = spec("{}"), spec(SPEC.replace("%s", "hunter1")), spec(SPEC.replace("%s", "hunter2"))
+    for before, after in ((empty, old), (old, new), (new, empty)):
+        assert "hunter" not in "".join(differences(before, after))
+    assert [line.endswith(": changed") for line in differences(old, new)] == [True] * 8
+    assert [line.count("hunter") for line in differences(old, new, show_values=True)] == [2] * 8
+
+
+def test_a_long_value_is_cut_where_it_differs():
+    old, new = (spec(f'{{"Labels": {{"a": "{"x" * 500}{end}"}}}}') for end in "12")
+    assert list(differences(old, new)) == [f"    Labels.a: ...{'x' * 20}1 -> ...{'x' * 20}2"]
+
+
+@pytest.fixture
+def terminal(monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    screen, device = pty.openpty()
+    with open(device, "w") as stream:
+        yield screen, stream
+    os.close(screen)
+
+
+def test_colour_needs_a_terminal_and_no_no_color(terminal, monkeypatch):
+    assert output.styled("a", output.RED, terminal[1]) == "\x1b[31ma\x1b[0m"
+    assert output.styled("a", output.RED, io.StringIO()) == "a"
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert output.styled("a", output.RED, terminal[1]) == "a"
+
+
+def test_progress_prints_each_change_once_to_a_pipe():
+    with Progress(stream := io.StringIO()) as progress:
+        for key, line in [("a", "a 0/1"), ("b", "b \x1b0/1"), ("a", "a 0/1"), ("a", "a 1/1")]:
+            progress.show(line, key)
+    assert stream.getvalue() == "a 0/1\nb  0/1\na 1/1\n"
+
+
+def test_progress_is_redrawn_on_a_terminal(terminal):
+    screen, stream = terminal
+
+    def read_until(end):
+        seen = b""
+        while not seen.endswith(end):
+            seen += os.read(screen, 1)
+        return seen
+
+    with Progress(stream) as progress:
+        progress.show("a 0/1")
+        assert b" a 0/1 (" in read_until(b" s)\r\n")
+        progress.show("a 1/1")
+    read_until(b"\x1b[1A\r\x1b[Ja 1/1\r\n")
+
+
+def test_parts_of_a_log_line_are_joined_by_task_and_stream():
+    joiner = Joiner()
+
+    def lines(task, data, stderr=False):
+        batch = LogBatchView(service_id="s", task_id=task, lines=[LogLineView(time=1, data=data, stderr=stderr)])
+        return [each.data for each in joiner.lines(batch, task)]
+
+    assert [lines("a", b"lo"), lines("b", b"x\n"), lines("a", b"e", True), lines("a", b"ng\r\n")] == [
+        [],
+        [b"x"],
+        [],
+        [b"long"],
+    ]
+    assert [each.data for each in joiner.rest()] == [b"e"]
+
+
+def test_since_takes_durations_and_times():
+    day = 86400 * 10**9
+    texts = (None, "2d", "24h", "1970-01-02T01:00:00+01:00", "9999d")
+    assert [since_of(text, 10 * day) for text in texts] == [0, 8 * day, 9 * day, day, 0]
+    with pytest.raises(InvalidArgument, match="yesterday"):
+        since_of("yesterday", 0)
+
+
+@pytest.mark.parametrize("text", ["", "0", "80:", "1:2:3", "65536", "http"])
+def test_a_bad_port_is_refused(text):
+    with pytest.raises(InvalidArgument):
+        ports_of(text)
