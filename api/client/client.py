@@ -15,7 +15,8 @@ import msgspec
 
 from api.client.responses import decode, error_of
 from api.client.target import Target
-from api.client.transport import CHUNK_BYTES, CONNECT_S, Transport, transport_for
+from api.client.tls import CHUNK_BYTES
+from api.client.transport import CONNECT_S, Transport, transport_for
 from api.errors import KIND_HEADER, Unavailable
 
 T = TypeVar("T")

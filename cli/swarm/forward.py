@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import select
 import socket
 import struct
 import threading
 from collections.abc import Sequence
 
 from api.client.client import Client
-from api.client.transport import splice
+from api.client.tls import CHUNK_BYTES
 from api.errors import Conflict, InvalidArgument, ShoalError
 from cli import output
 from cli.parser import SERVICE, Parser
@@ -72,7 +73,7 @@ class _Forwarder:
             try:
                 with self._connect() as remote:
                     local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    splice(local, remote)
+                    _splice(local, remote)
             except ShoalError as error:
                 output.warn(error.message)
                 with contextlib.suppress(OSError):  # a reset, which no client takes for an empty response
@@ -90,3 +91,34 @@ class _Forwarder:
             if self._task == task:
                 raise
         return self._client.hijack(f"/containers/task/{self._task}/connect", port=self._port)
+
+
+def _splice(client: socket.socket, server: socket.socket) -> None:
+    """Copy in both directions until the server's output ends. The end of one side's output is passed on.
+
+    Raises OSError.
+    """
+    other = {client: server, server: client}
+    pending = dict.fromkeys(other, b"")  # by receiver
+    reading = set(other)
+    for each in other:
+        each.setblocking(False)
+    while server in reading:
+        moved = False
+        for source, sink in other.items():
+            with contextlib.suppress(BlockingIOError):
+                if source in reading and not pending[sink]:
+                    pending[sink], moved = source.recv(CHUNK_BYTES), True
+                    if not pending[sink]:
+                        reading.remove(source)
+                        with contextlib.suppress(OSError):
+                            sink.shutdown(socket.SHUT_WR)
+                if pending[sink]:
+                    try:
+                        pending[sink], moved = pending[sink][sink.send(pending[sink]) :], True
+                    except (BrokenPipeError, ConnectionResetError):
+                        pending[sink] = b""  # what the other side has sent still counts
+                        reading.remove(source)
+        if not moved:
+            sources = [each for each in reading if not pending[other[each]]]
+            select.select(sources, [each for each in other if pending[each]], [])

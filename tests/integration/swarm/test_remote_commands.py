@@ -11,6 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from api.client.client import Client
+from api.client.target import Target
+from api.errors import ShoalError
 from lab.wait import until
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SshHost
@@ -138,7 +141,11 @@ def test_forward_reaches_unpublished_ports(laptop):
     data = os.urandom(1 << 20)
     assert exchange("shop_db", 7, data) == data, "the response goes on after the request's end"
     task = laptop.api.ok("GET", '/tasks?filters={"service":["shop_db"]}')[-1]["ID"]
-    assert b"nothing listens there" in laptop.api.ask("POST", f"/containers/task/{task}/connect?port=9").body
+    with (
+        Client(Target(f"unix://{laptop.api.path}")) as client,
+        pytest.raises(ShoalError, match="nothing listens there"),
+    ):
+        client.hijack(f"/containers/task/{task}/connect", port=9)
 
 
 def test_a_canary_is_promoted(laptop):
@@ -157,7 +164,7 @@ def test_a_canary_is_promoted(laptop):
 
 
 def test_a_volume_is_restored(laptop, tmp_path):
-    repository = ("--repository", str(tmp_path / "backups"), "--credentials", "credentials")
+    repository = ("--repository", str(tmp_path), "--credentials", "credentials")
     laptop.run("exec", "shop_db", "--", "sh", "-c", "echo saved >/data/row")
     laptop.run("volume", "backup", "shop_db", "--volume", "shop_data", *repository)
     laptop.run("exec", "shop_db", "--", "rm", "/data/row")
