@@ -36,7 +36,8 @@ def keep(client: Client, service: StackService, current: Deployed | None) -> Ite
         except ShoalError as error:
             yield f"{spec.name}: cannot read the VOLUME paths of its image, so updates may empty them: {error.message}"
     anonymous = {path for path, each in declared.items() if each.type == "volume" and not each.source}
-    paths = {path for path in paths - declared.keys() if holds_data(path) and path not in ("/tmp", "/var/tmp")}
+    copied = {_path(each.file.name) for each in spec.task_template.container_spec.secrets if each.file is not None}
+    paths = {path for path in paths - declared.keys() - copied if holds_data(path) and path not in ("/tmp", "/var/tmp")}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     kept = {}
     for path in sorted(paths | anonymous):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import argparse
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from functools import partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument
@@ -19,10 +20,10 @@ from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
-from cli.swarm.deploy.lock import locked
+from cli.swarm.deploy.lock import locked, managers_are_upgraded
 from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.stack import translate
-from cli.swarm.deploy.swarm import Deployed, Json, services_of
+from cli.swarm.deploy.swarm import Json, services_of
 
 RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
 
@@ -80,7 +81,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     name = given.name or config["name"]
     with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
         deployment = Deployment(client, name, lock, info.swarm.node_id, given)
-        workstation = _workstation(client, project, info, services_of(client, name), given)
+        workstation = _workstation(client, project, info, name, given)
         stack = _read(name, config, workstation, deployment.notes, given)
         chosen = {each.spec.name for each in stack.services}
         to_build = {key: each for key, each in config["services"].items() if service_name(name, key) in chosen}
@@ -109,17 +110,18 @@ def _orphans(project: Project, stack: str, others: set[str]) -> list[str]:
 
 
 def _workstation(
-    client: Client, project: Project, info: SystemInfo, current: Mapping[str, Deployed], given: argparse.Namespace
+    client: Client, project: Project, info: SystemInfo, stack: str, given: argparse.Namespace
 ) -> Workstation:
     assert info.swarm.cluster is not None
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not given.no_project_mounts
-    mounts = (mount for each in current.values() for mount in each.spec.task_template.container_spec.mounts)
+    specs = (each.spec for each in services_of(client, stack).values())
+    mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,
         variable=project.variable,
         is_project_path=project.is_project_path,
-        copy_of=copy_of,
+        copy_of=partial(copy_of, directories=managers_are_upgraded(client, stack)),  # else nodes would get a file
         is_manager=is_manager,
         bound=frozenset(each.source for each in mounts if each.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),

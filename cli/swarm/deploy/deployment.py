@@ -141,7 +141,9 @@ class Deployment:
         self._clean_up()
         if self._given.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
-        return f"{self._name} is {f'at revision {revision.rollback_to}' if revision.rollback_to else 'deployed'}"
+        if revision.rollback_to:
+            return f"{self._name} is {'back' if changes.lines else 'already'} at revision {revision.rollback_to}"
+        return f"{self._name} is deployed"
 
     def _roll_out(self, changes: Changes) -> None:
         self._lock.confirm()

@@ -32,6 +32,15 @@ def stack_path(stack: str) -> str:
     return f"/swarm/stacks/{segment(stack)}"
 
 
+def managers_are_upgraded(client: Client, stack: str) -> bool:
+    """Whether none runs 0.2.0. Releasing a lock that nobody holds changes nothing, and needs all of them."""
+    try:
+        retried(lambda: client.request("DELETE", f"{stack_path(stack)}/lock", token=""))
+    except NotSupported:
+        return False
+    return True
+
+
 def history_of(client: Client, stack: str) -> StackHistory:
     """With specs. Raises NotSupported for a daemon of 0.2.0."""
     return retried(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory, specs=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.integration import shoald
 from tests.integration.cli import Cli
-from tests.support.deploy import Project
+from tests.support.deploy import SHOALD, Project
 
 HOSTS = ("m1", "m2", "m3")
 FILES = {
@@ -64,7 +65,8 @@ volumes: {data: }
     "web.env": "FROM_FILE='a b'\n",
     "db/Dockerfile": "FROM busybox\nCOPY --chmod=755 started /www/cgi-bin/\nVOLUME /declared\n",
     "db/started": '#!/bin/sh\n[ -z "$QUERY_STRING" ] || echo "$QUERY_STRING" >>/data/starts\nprintf "\\r\\n"\n',
-    "web/Dockerfile": "FROM busybox\nARG GREETING\nRUN mkdir /conf && touch /conf/hidden && echo $GREETING >/built\n",
+    "web/Dockerfile": "FROM busybox\nARG GREETING\nRUN mkdir /conf && touch /conf/hidden && echo $GREETING >/built\n"
+    "VOLUME /conf\n",
     "conf/site.conf": "one\n",
     "conf/empty": "",
     "conf/sub/run.sh": "true\n",
@@ -140,9 +142,10 @@ def test_containers_see_the_same_as_under_compose(lab: Lab, tmp_path: Path) -> N
         def release(greeting: str, starts: int) -> dict[str, str]:
             compose("build", f"--build-arg=GREETING={greeting}")
             compose("up", "--detach")
-            project.deploy(f"--build-arg=GREETING={greeting}")
+            project.deploy("--timeout=60", f"--build-arg=GREETING={greeting}")
             expected, found = (seen(side, starts) for side in sides)
             assert found == expected
+            assert "same_web_conf" not in lab.docker("m3", "volume", "ls"), "the copy takes the place of the VOLUME"
             return found
 
         try:
@@ -174,3 +177,22 @@ def test_a_service_starts_where_its_directory_has_data(lab: Lab, tmp_path: Path)
     lab.run("m2", "rm", "/var/lib/app/row")
     project.deploy("bind")
     assert in_tasks(lab, "bind")("db", "cat /data/row") == "m3\n"
+
+
+@pytest.mark.thorough
+def test_a_deployment_outlasts_the_leader(lab: Lab, tmp_path: Path) -> None:
+    leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
+    follower = next(host for host in HOSTS if host != leader)
+    project = project_on(shoald.Api(lab.socket(follower)), tmp_path)
+    place = f"{{placement: {{constraints: [node.hostname=={follower}]}}}}"
+    services = (f"  s{n}: {{image: busybox, init: true, command: sleep 1d, deploy: {place}}}\n" for n in range(12))
+    project.write({"compose.yaml": "services:\n" + "".join(services)})
+    command = [SHOALD, "deploy", "many"]
+    with subprocess.Popen(command, cwd=project.directory, env=project.environment, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert any(b"/1 running" in line for line in process.stdout)
+        lab.kill(leader)
+        process.communicate(timeout=120)
+    lab.start(leader)
+    assert process.returncode == 0
+    assert project.command("history", "many").count("succeeded") == 1

@@ -177,6 +177,7 @@ def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
     assert {"made", "also"} <= set(project.docker("images", "--format={{.Repository}}").split())
     assert project.run("all_app", "--", "cat", "/made") == "5 $ b\nt"
     assert "nothing would change" in project.deploy("--dry-run", "--profile=p", "all")
+    assert "PinnedImage: sha256:" in project.deploy("--dry-run", "--no-cache", "all", "app")
 
 
 @pytest.mark.thorough
@@ -241,6 +242,15 @@ def test_a_new_service_that_fails_says_why(project: Project, line: str, expected
     assert expected in project.deploy("new", status=1)
     project.write({"compose.yaml": SLEEPER})
     project.deploy("new")
+
+
+@pytest.mark.thorough
+def test_a_health_check_by_name_does_not_reach_the_old_task(project: Project) -> None:
+    check = "    ports: ['82:80']\n    healthcheck: {test: wget -qO- app/hostname, interval: 100ms, retries: 10}\n"
+    project.write({"compose.yaml": SLEEPER.replace("sleep 1d", "httpd -f -h /etc") + check})
+    project.deploy("self")
+    project.write({"compose.yaml": SLEEPER.replace("300ms", "1ms") + check})
+    assert "Connection refused" in project.deploy("self", status=1)
 
 
 @pytest.mark.thorough

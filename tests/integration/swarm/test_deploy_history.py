@@ -13,6 +13,7 @@ import pytest
 
 from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.releases import V0_2_0, unpack
 from tests.support.deploy import SHOALD, Project
 
 pytestmark = pytest.mark.root
@@ -119,8 +120,12 @@ def test_releases_are_listed_reverted_and_rolled_back(api: Api, project: Project
 def test_a_second_deployment_ends_no_migration(api: Api, project: Project) -> None:
     with deploying(project, "two", UNTIL="[ -e /done ]") as first:
         job = job_of(project, "two")
+        lock = api.ok("GET", "/swarm/stacks/two/revisions")["Lock"]
         project.environment["VERSION"] = "2"
         assert "ann@" in project.deploy("--timeout=1", "two", status=1)
+        until(
+            lambda: api.ok("GET", "/swarm/stacks/two/revisions")["Lock"] != lock or None, timeout_s=25, what="a renewal"
+        )
         first.send_signal(signal.SIGINT)
         assert "not deployed: two_web" in first.communicate(timeout=60)[0]
     with deploying(project, "two") as second:
@@ -175,3 +180,23 @@ def test_atomic_removes_a_first_deployment_and_restores_pruned_services(api: Api
     assert versions(api) == {"admin": "1", "api": "1", "web": "1"}
     project.command("history", "--clear", "new")
     assert "has no history" in project.command("rollback", "new", status=1)
+
+
+@pytest.mark.thorough
+def test_a_daemon_of_the_last_release_gets_no_lock_and_no_history(tmp_path: Path) -> None:
+    (tree := tmp_path / "tree").mkdir()
+    unpack(V0_2_0, tree)
+    with running(checkout=tree) as old:
+        old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        project = Project(old, tmp_path)
+        project.write({"compose.yaml": RELEASE})
+        for version in "12":
+            project.environment["VERSION"] = version
+            assert "no lock and no history" in project.deploy("old")
+        project.environment["VERSION"] = "3"
+        for words in (["deploy", "--atomic"], ["rollback"], ["history"]):
+            assert "upgrade" in project.command(*words, "old", status=1)
+        project.replace("compose.yaml", "secrets: [key]", "volumes: ['./conf:/conf:ro']")
+        project.write({"conf/a": "text"})
+        assert "is on this machine" in project.deploy("--no-project-mounts", "old", status=1)
+        assert versions(old.at("1.44")) == {"api": "2", "web": "2"}
