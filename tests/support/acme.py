@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
 import json
 import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -141,6 +142,12 @@ async def running(directory: Path) -> AsyncIterator[AcmeServer]:
         server.url = f"https://localhost:{runner.addresses[0][1]}"
         yield server
     finally:
-        for transport in server.transports:  # without waiting for the end of TLS
-            transport.abort()
+        abort(server.transports)
         await runner.cleanup()
+
+
+def abort(transports: Iterable[asyncio.Transport]) -> None:
+    """Close connections without waiting for the end of TLS."""
+    for transport in transports:
+        with contextlib.suppress(AttributeError):  # Python 3.11.2, for a transport that was closed twice
+            transport.abort()

@@ -108,7 +108,8 @@ def test_images_in_a_directory_of_the_client(images: Api, docker: Cli, home: Pat
     both, layout = "--platform=linux/amd64,linux/s390x", home / "layout"
     docker("build", both, f"--output=type=oci,dest={home}/a.tar,name=some/name:3", str(home / "c"))
     with tarfile.open(home / "a.tar") as archive:
-        archive.extractall(layout, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
+        archive.extractall(layout)
     (index,) = json.loads((layout / "index.json").read_text())["manifests"]
     docker("image", "prune", "-f")
     assert not [image for image in images.ok("GET", "/images/json") if not image["RepoTags"]]

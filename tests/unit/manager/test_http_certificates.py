@@ -29,7 +29,7 @@ from manager.httpproxy.settings import HttpSettings
 from manager.store.store import Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from tests.support.acme import AcmeServer, running
+from tests.support.acme import AcmeServer, abort, running
 from tests.support.certificates import self_signed
 from tests.support.manager_networks import fill
 
@@ -175,8 +175,7 @@ async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.Monk
             with pytest.raises(Conflict, match="the CA has asked to wait"):
                 await settings.renew(ops.RenewHttpCertificate(host=HOST))
     finally:
-        for transport in transports:  # without waiting for the end of TLS
-            transport.abort()
+        abort(transports)
         await runner.cleanup()
     assert ["Authorization" in each.headers for each in requests] == [False]
 
