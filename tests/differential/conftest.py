@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.differential import scenario
-from tests.differential.engines import TODAY, Age
+from tests.differential.engines import FIRST, Age
 from tests.differential.oracle import judging
 from tests.differential.scenario import Scenario
 
@@ -20,7 +20,7 @@ if "PYTEST_XDIST_WORKER" in os.environ:  # the two ages may play at the same tim
 LONG = bool(os.environ.get("SHOAL_LONG"))
 """Also play the scenarios marked @long."""
 REWRITE = bool(os.environ.get("SHOAL_REWRITE"))
-"""Have dockerd 26 play everything, and record what it says."""
+"""Have dockerd 26 and 28 play everything, and record what it says."""
 
 Oracle = Callable[[Scenario], None]
 
@@ -77,7 +77,7 @@ def judge(request: pytest.FixtureRequest) -> Iterator[Oracle]:
     chosen = [each for item in here if isinstance(each := item.callspec.params.get("scenario"), Scenario)]
     notes = request.config.stash.setdefault(_NOTES, {})
     stale, hasty = notes.setdefault(_STALE, []), notes.setdefault(_HASTY, [])
-    live = REWRITE or age is not TODAY
+    live = REWRITE or age is FIRST
     with judging(f"{RUN}-diff", age, [each for each in chosen if LONG or not each.long], live=live) as judge:
 
         def decide(scenario: Scenario) -> None:
@@ -93,5 +93,5 @@ def judge(request: pytest.FixtureRequest) -> Iterator[Oracle]:
 
         yield decide
         hasty += judge.hasty
-        if REWRITE and age is TODAY:
+        if REWRITE and age is not FIRST:
             judge.record()

@@ -9,8 +9,6 @@ from tests.differential.conftest import Oracle, each_of
 from tests.differential.engines import NEWEST as AGE
 from tests.differential.scenario import Scenario
 
-pytestmark = pytest.mark.thorough
-
 
 @pytest.fixture(scope="module", autouse=True)
 def _engine() -> None:

@@ -127,7 +127,6 @@ def test_a_move_goes_on_under_a_new_leader(lab):
         swarm.wait_ready(lab, 5)
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(300)
 def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     writer = Writer(lab, "standby")
