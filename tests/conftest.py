@@ -10,6 +10,7 @@ import hypothesis
 import pytest
 import pytest_asyncio
 
+from tests import order
 from tests.conformance.plugin import Recorder
 
 pytest.register_assert_rewrite("tests.support")
@@ -30,6 +31,7 @@ hypothesis.settings.load_profile("shoal")
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Recorder(), "promises")
+    config.pluginmanager.register(order, "order")
 
 
 def _is_of_grpc(task: asyncio.Task[Any]) -> bool:

@@ -152,6 +152,14 @@ def test_the_site_stage_runs_beside_earlier_stages_and_has_a_second_try(tree: Pa
     assert "the table of faults" in said.partition("== site")[2]
 
 
+def test_the_e2e_stage_runs_beside_integration_and_its_failure_fails_the_run(tree: Path) -> None:
+    add(tree, "e2e/test_one.py", REPORTS + ALWAYS_FAILS)
+    add(tree, "e2e/test_nothing_left.py", PASSES)
+    add(tree, "integration/test_two.py", WAITS_FOR_SITE)
+    code, said, summary = run(tree, "--only", "integration,e2e")
+    assert (code, summary[:2]) == (1, ["integration: ok", "e2e: FAILED"]), said
+
+
 @pytest.mark.parametrize("words", [(), ("--fail-fast",)])
 def test_a_failure_of_the_site_stage_fails_the_run(tree: Path, words: tuple[str, ...]) -> None:
     add(tree, "site/test_site.py", ALWAYS_FAILS)
