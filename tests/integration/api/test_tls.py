@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
+from socketserver import UnixStreamServer
 
 import pytest
 
@@ -46,17 +51,47 @@ class Remote:
         return subprocess.run([*self._enter, *command], input=data, capture_output=True, env=environment, timeout=60)
 
 
-@pytest.fixture(scope="module")
-def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Remote]:
-    directory = tmp_path_factory.mktemp("tls")
+@contextmanager
+def serving(directory: Path, *more: str, before: str = "") -> Iterator[Remote]:
     authority = Authority.make()
     authority.write(directory / "ca.pem")
     for who in ("localhost", "client"):
         authority.issue(who, directory / f"{who}.pem", directory / f"{who}.key")
     files = {"--tlscacert": "ca.pem", "--tlscert": "localhost.pem", "--tlskey": "localhost.key"}
     flags = [word for flag, name in files.items() for word in (flag, str(directory / name))]
-    with running("-H", f"tcp://localhost:{PORT}", "--tlsverify", *flags) as api:
+    with running("-H", f"tcp://localhost:{PORT}", "--tlsverify", *flags, *more, before=before) as api:
         yield Remote(api, directory)
+
+
+@pytest.fixture(scope="module")
+def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Remote]:
+    with serving(tmp_path_factory.mktemp("tls")) as found:
+        yield found
+
+
+class ReadOnlyClient(BaseHTTPRequestHandler):
+    """An authorization plugin that lets the user `client` only read, and all others do anything."""
+
+    def do_POST(self) -> None:
+        asked = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))) or "{}")
+        restricted = (asked.get("User"), asked.get("UserAuthNMethod")) == ("client", "TLS")
+        allowed = not restricted or asked["RequestMethod"] in ("GET", "HEAD")
+        self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n")
+        self.wfile.write(json.dumps({"Implements": ["authz"], "Allow": allowed, "Msg": "read only"}).encode())
+
+
+def test_an_authorization_plugin_gets_the_name_in_the_certificate(tmp_path: Path) -> None:
+    path = tmp_path / "roles.sock"
+    before = f"mount -t tmpfs tmpfs /run; mkdir -p /run/docker/plugins; ln -s {path} /run/docker/plugins; "
+    with UnixStreamServer(str(path), ReadOnlyClient) as plugin, ThreadPoolExecutor(1) as pool:
+        pool.submit(plugin.serve_forever)
+        try:
+            with serving(tmp_path, "--authorization-plugin=roles", before=before) as remote:
+                assert b"read only" in remote.run("volume", "create", "data").stderr
+                listed = remote.run("volume", "ls", "-q")
+                assert (listed.returncode, listed.stdout) == (0, b"")
+        finally:
+            plugin.shutdown()
 
 
 def test_a_client_with_a_certificate_is_served_and_no_other(remote: Remote) -> None:

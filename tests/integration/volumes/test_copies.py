@@ -3,6 +3,8 @@
 import mmap
 import os
 import socket
+import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,7 +13,9 @@ from api.types.volumeidentity import Claim, Member
 from api.types.volumepeers import Mode
 from base.clock import NS
 from tests.integration.volumes.copies import described, fill, node_in, replica_of, volume
-from worker.volumes.copies import Complete
+from worker.volumes import filesystems, programs
+from worker.volumes import replica as replicas
+from worker.volumes.copies import COMPLETE, Complete
 
 pytestmark = pytest.mark.root
 
@@ -103,3 +107,51 @@ async def test_only_a_removal_by_name_takes_a_claimed_volume_and_it_is_remembere
         await node.local.store.remove(record.name)
     async with node_in(tmp_path) as node:
         node.local.store.require_identities({record.name: record.identity})
+
+
+@pytest.mark.parametrize("trouble", [None, "sync fails", "many changes", "the clock went back"])
+async def test_a_second_flush_writes_every_change_or_else_the_whole_file_system(node, monkeypatch, trouble):
+    source, replica = await volume(node), replica_of(node, final=True)
+    await replica.run_pass(Mode.LIVE)
+    await replica.flush()
+    (source / "dir").mkdir()
+    (source / "dir/-new\nfile").write_text("new")
+    await replica.run_pass(Mode.FINAL)
+    synced, flushed, output = [], [], programs.output
+
+    async def sync(argv, **options):
+        synced.extend(argv[2:])
+        return await output(["false"] if trouble == "sync fails" else argv, **options)
+
+    async def flush(directory):
+        flushed.append(directory)
+
+    monkeypatch.setattr(programs, "output", sync)
+    monkeypatch.setattr(filesystems, "flush", flush)
+    if trouble == "many changes":
+        monkeypatch.setattr(replicas, "FSYNCS_MAX", 2)
+    if trouble == "the clock went back":
+        monkeypatch.setattr(time, "time_ns", lambda: 86400 * NS)
+    await replica.flush()
+    assert flushed == ([replica.directory] if trouble else [])
+    assert trouble or {"./data", "./data/dir", "./data/dir/-new\nfile"} <= set(synced)
+
+
+async def test_a_copy_whose_marker_is_damaged_does_not_count_as_unfinished(node):
+    replica = replica_of(node)
+    await volume(node)
+    await replica.run_pass(Mode.LIVE)
+    await node.copies.mark_complete("copy", Complete(side="a", volumes=replica.volumes, taken_at=NS))
+    node.copies.side("copy").with_name(COMPLETE).write_text("{")
+    with pytest.raises(Conflict, match="is damaged"):
+        node.copies.complete("copy")
+
+
+async def test_a_volume_does_not_move_away_from_a_container_that_is_no_task(node, monkeypatch):
+    async def users(names):
+        return [SimpleNamespace(id="0123", names=["/mine"], labels={})]
+
+    await volume(node)
+    monkeypatch.setattr(node.local, "users", users)
+    with pytest.raises(Conflict, match=r"container mine .* uses the volume"):
+        await replica_of(node).run_pass(Mode.LIVE)
