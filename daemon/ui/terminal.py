@@ -8,7 +8,8 @@ import contextlib
 import re
 
 from api.client.aio import AsyncClient
-from api.errors import Upstream
+from api.errors import ShoalError
+from api.types.exec import ExecResponse
 from base.ipc.channel import Channel
 from base.supervise import alongside
 
@@ -19,15 +20,15 @@ SHELL = 'for s in bash ash sh; do command -v "$s" >/dev/null && exec "$s"; done'
 
 async def shell(api: AsyncClient, path: str, line: Channel, size: str) -> None:
     """Run the shell until it ends or the browser disconnects. `path`: `containers/ID` or `tasks/ID`. Raises
-    Upstream."""
+    the daemon's error."""
     first = SIZE.fullmatch(size)
     screen = {"ConsoleSize": [int(first[2]), int(first[1])]} if first else {}
     body = {"AttachStdin": True, "AttachStdout": True, "AttachStderr": True, "Tty": True}
     command = {"Env": ["TERM=linux"], "Cmd": ["sh", "-c", SHELL]}
     kind, _, name = path.partition("/")
     task = f"task/{name}/" if kind == "tasks" else ""
-    made = await api.call("POST", f"containers/{task or name + '/'}exec", dict[str, str], body | command)
-    running = f"exec/{task}{made['Id']}"
+    made = await api.call("POST", f"containers/{task or name + '/'}exec", ExecResponse, body | command)
+    running = f"exec/{task}{made.id}"
     reader, writer = await api.take_over(f"{running}/start", {"Tty": True} | screen)
 
     async def show() -> None:
@@ -41,7 +42,7 @@ async def shell(api: AsyncClient, path: str, line: Channel, size: str) -> None:
                 writer.write(message)
                 await writer.drain()
             elif now := SIZE.fullmatch(message):
-                with contextlib.suppress(Upstream):  # the shell has just ended
+                with contextlib.suppress(ShoalError):  # the shell has just ended
                     await api.call("POST", f"{running}/resize", object, query=f"w={now[1]}&h={now[2]}")
 
     try:
