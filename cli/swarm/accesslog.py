@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator, Sequence
 
@@ -22,6 +23,7 @@ def show(
     follow: bool,
     tail: int | str | None,
     since: str | None = None,
+    pattern: re.Pattern[str] | None = None,
     as_json: bool = False,
 ) -> None:
     """Without `services`, all requests. Raises Unavailable after the other nodes' lines if a node's are missing."""
@@ -33,7 +35,7 @@ def show(
             if message.request is None:
                 missing.append(message.node)
                 output.warn(f"requests of node {message.node} are missing: {message.missing}")
-            else:
+            elif pattern is None or pattern.search(_text(message.node, message.request)):
                 texts.append(line.decode() if as_json else _text(message.node, message.request))
         try:
             sys.stdout.write("".join(f"{output.printable(text)}\n" for text in texts))

@@ -22,6 +22,7 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import NS, parse_moment, rfc3339nano
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
+from cli.swarm import accesslog
 from cli.swarm.connection import connect
 from cli.swarm.services import services_named
 
@@ -42,7 +43,7 @@ def _parser() -> Parser:
     parser = Parser(
         "logs",
         "Print the logs of all tasks of a stack or service, from all nodes, in the order of time.",
-        ["shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t"],
+        ["shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t", "shop --access"],
     )
     add = parser.add_argument
     add("name", metavar=f"{STACK}|{SERVICE}", help="a stack's name, or a service's name or ID")
@@ -51,6 +52,8 @@ def _parser() -> Parser:
     add("--grep", metavar="PATTERN", help="only lines that match this regular expression")
     add("-n", "--tail", type=int, metavar="LINES", help="only the last lines of each task, before --grep")
     add("-t", "--timestamps", action="store_true", help="print the time of each line")
+    add("--access", action="store_true", help="print the HTTP proxy's log of requests instead; --tail counts for all")
+    add("--json", action="store_true", help="with --access: print one JSON object for each request")
     parser.add_target()
     return parser
 
@@ -59,9 +62,23 @@ def main(words: Sequence[str]) -> str:
     """Raises Unavailable, after the other lines, if some logs are missing."""
     given = _parser().parse(words)
     since, pattern = since_of(given.since, time.time_ns()), pattern_of(given.grep)
+    if given.json and not given.access:
+        raise InvalidArgument("--json needs --access")
     with connect(given, changes=False) as client:
         services = services_named(client, given.name)
-        _print(client, services, given, since, pattern)
+        if given.access:
+            names = [str(each.spec["Name"]) for each in services]
+            accesslog.show(
+                client,
+                names,
+                follow=given.follow,
+                tail=given.tail,
+                since=_seconds(since),
+                pattern=pattern,
+                as_json=given.json,
+            )
+        else:
+            _print(client, services, given, since, pattern)
     return ""
 
 
@@ -76,6 +93,10 @@ def since_of(text: str | None, now: int) -> int:
         raise InvalidArgument(
             f"invalid --since {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
         ) from None
+
+
+def _seconds(moment: int) -> str:
+    return f"{moment // NS}.{moment % NS:09d}"
 
 
 def pattern_of(text: str | None) -> re.Pattern[str] | None:
@@ -94,7 +115,7 @@ def _print(
     pattern: re.Pattern[str] | None,
 ) -> None:
     names, joiner, missing = _Names(client, services), Joiner(), []
-    query = {"follow": given.follow, "tail": given.tail, "since": f"{since // NS}.{since % NS:09d}"}
+    query = {"follow": given.follow, "tail": given.tail, "since": _seconds(since)}
     printer = _Printer(timestamps=given.timestamps)
     held: list[Line] = []
     for batch in _batches(client, {"services": ",".join(each.id for each in services), **query}):

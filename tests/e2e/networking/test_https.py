@@ -133,6 +133,9 @@ def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab:
         return [(node, each["Path"], each["Status"], each["Task"][:7]) for node, each in found]
 
     until(lambda: last_requests() == [(node, "/b", 200, "shop.1.") for node in NODES], timeout_s=30, what="the log")
+    lines = shoald(lab, "logs", "--access", "shop", "--since=10m", "--grep=/b 200").splitlines()
+    assert [line.split()[1] for line in lines] == list(NODES)
+    assert not shoald(lab, "logs", "--access", "shop", "--since=2200-01-01")
     stored = (path for path in hosts.host_lib(lab.name, "w1").rglob("*") if path.is_file() and ".db" in path.name)
     assert not [path for path in stored if BCRYPT.encode() in path.read_bytes()]
 
