@@ -18,7 +18,7 @@ STAGES = {"site": "site-full", "kernel": "kernel", "arm64": "arm64", "hosts": "h
 RULES = {
     "*/httpproxy* api/wire/http[lp]* */httpport.py */accesslog.py": "*/test_http* */test_acme.py site/test_site.py",
     "*/volumes/* */volume*.py */homes.py": "*/volumes/* site/test_database.py",
-    "cli/swarm/deploy/* cli/swarm/oneoff/* examples/*": "*/test_deploy.py",
+    "cli/swarm/deploy/* cli/swarm/oneoff/* manager/stacks/* examples/*": "*/test_deploy*",
     "worker/engine/networks/* manager/allocator/*": "integration/networks/* e2e/networking/* kernel/test_e[ns][cp]*",
     "worker/engine/build* worker/engine/remotecache/*": "integration/builds/* differential/test_*cache*",
     "worker/engine/images/* worker/engine/registry/* worker/distribution/* manager/images/* daemon/swarm/image*": (

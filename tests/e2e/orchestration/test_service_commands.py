@@ -76,7 +76,12 @@ def test_plan_names_each_refusal_that_the_deployment_would_meet(stack: Stack) ->
 
     config.write_text("two")
     services = {
-        "a": {**idle, "configs": ["app"], "environment": {"NAME": "Zoë"}},
+        "a": {
+            **idle,
+            "configs": ["app"],
+            "environment": {"NAME": "secret"},
+            "deploy": {**idle["deploy"], "labels": {"name": "Zoë"}},
+        },
         "b": {**SLEEPER, "deploy": {"mode": "global"}},
         "d": {**idle, "ports": ["8071:80"]},
         "e": {**SLEEPER, "deploy": {"labels": {"shoal.min-available": "half"}}},
@@ -89,9 +94,11 @@ def test_plan_names_each_refusal_that_the_deployment_would_meet(stack: Stack) ->
         "service s_b cannot be updated: service mode change is not allowed",
         "service s_d cannot be made: port '8071' is already in use by service 's_c'",
         "service s_e cannot be made: label shoal.min-available: 'half'",
-        r"NAME=Zo\xeb",
+        "Env.NAME: added",
+        r"Zo\xeb",
     ):
         assert expected in plan.stdout, plan.stdout + plan.stderr
+    assert "secret" not in plan.stdout
     refused = stack.docker.bad("stack", "deploy", "--detach", "-c", str(stack.file), "s")
     assert "only updates to Labels are allowed" in refused.err
     assert "only updates to Labels are allowed" in plan.stderr

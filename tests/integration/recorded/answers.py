@@ -22,6 +22,7 @@ _VARIES = re.compile(r"(^|\.)(Created|Size|VirtualSize|SizeRw|SizeRootFs|time|ti
 _MAY_BE_EMPTY = re.compile(r"^blkio_stats\.io_servic")
 """The kernel counts a disk's work from its first."""
 _OF_EVERY_ANSWER = ("api-version", "docker-experimental", "ostype", "server")
+_ADDED = ("shoal-error",)  # after the recording; clients ignore headers that they do not know
 _OF_HTTP = ("date", "content-length", "transfer-encoding", "connection")
 
 
@@ -55,7 +56,7 @@ def lines(
     for name, text in sorted(answer.headers.items()):
         if name == "x-docker-container-path-stat":
             told |= _values(json.loads(base64.b64decode(text)), f"header {name}: ", names, kinds, vary)
-        elif name not in _OF_HTTP and (heads or name not in _OF_EVERY_ANSWER):
+        elif name not in (*_OF_HTTP, *_ADDED) and (heads or name not in _OF_EVERY_ANSWER):
             told[f"header {name}"] = json.dumps(names.plain(text))
     return told | _values(_content(answer), "", names, kinds, vary)
 

@@ -21,7 +21,7 @@ class Oracle:
 
 async def test_this_node_s_own_authorization_plugins_are_asked() -> None:
     judge = Oracle()
-    engine: Any = SimpleNamespace(containers=SimpleNamespace(execs=None))
+    engine: Any = SimpleNamespace(containers=SimpleNamespace(execs=None, inspect=None))
     visitors = TunnelApi(engine, judge)
     reader, writer = await visitors.reach("abc")
     writer.write(b"GET /v1.44/containers/abc/json HTTP/1.0\r\nHost: shoald\r\n\r\n")
