@@ -7,10 +7,11 @@ nav:
   - index.md
   - get-started.md
   - Guides:
+      - command-line.md
       - deploying.md
       - production.md
       - installing.md
-      - switching.md
+      - migrating.md
       - images.md
       - https.md
       - https-options.md
@@ -18,10 +19,12 @@ nav:
       - availability.md
       - draining.md
       - service-options.md
+      - canary-updates.md
+      - autoscaling.md
       - schedule.md
-      - follow.md
+      - changing-stacks.md
       - rebalance.md
-      - observing.md
+      - monitoring.md
       - swarm-wide.md
       - disk-space.md
       - managers.md
@@ -37,7 +40,7 @@ nav:
       - hosts.md
       - tools.md
       - unsupported.md
-      - limits.md
+      - differences.md
       - SECURITY.md
       - PERFORMANCE.md
   - Contributing:
