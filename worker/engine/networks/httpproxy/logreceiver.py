@@ -54,9 +54,11 @@ class LogReceiver:
         self._names |= {f"\t{server}\t".encode(): f"\t{name}\t".encode() for server, name in task_names.items()}
 
     async def _accept(self) -> None:
-        while True:
-            connection, _ = await asyncio.get_running_loop().sock_accept(self._listener)
-            self._owner.spawn(self._receive(connection), name="receive")
+        """A failure closes all connections, and HAProxy opens them again."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                connection, _ = await asyncio.get_running_loop().sock_accept(self._listener)
+                group.create_task(self._receive(connection), name="access-log/receive")
 
     async def _receive(self, connection: socket.socket) -> None:
         rest = b""
