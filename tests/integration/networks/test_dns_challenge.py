@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import shutil
 import socket
 import subprocess
+import tempfile
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import aiohttp
@@ -88,13 +90,22 @@ async def servers(directory: Path) -> AsyncIterator[bytes]:
         yield ca
 
 
+@pytest.fixture
+def programs() -> Iterator[str]:
+    """A directory with lego that its user can enter, unlike a clone under /root."""
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)
+        shutil.copy(HTTP_TOOLS.parent / "usr/bin/lego", directory)
+        yield directory
+
+
 def service(secret: str) -> Service:
     labels = {"shoal.http.host": ",".join(HOSTS), "shoal.http.port": "80", "shoal.http.tls": f"dns:{secret}"}
     return Service(id="web", spec=ServiceSpec(name="web", labels=labels))
 
 
 def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, programs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
@@ -126,7 +137,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
             )
             await settings.update(ops.UpdateHttpSettings(change=change))
             await fails("apt install lego")
-            monkeypatch.setenv("PATH", f"{HTTP_TOOLS}:{os.defpath}")
+            monkeypatch.setenv("PATH", f"{programs}:{os.defpath}")
             await renew()
             await fails("--acme-email")
             await settings.update(ops.UpdateHttpSettings(change=HttpSettingsChange(acme_email="ops@shop.test")))

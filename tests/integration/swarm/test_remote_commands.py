@@ -1,5 +1,6 @@
 """The daily commands of `shoal`, by a user who is not root and reaches the daemon only over SSH."""
 
+import base64
 import contextlib
 import json
 import os
@@ -41,7 +42,6 @@ services:
 volumes: {data: }
 """,
     "Dockerfile": "FROM busybox\nRUN echo hello >/index.html\n",
-    "credentials": "RESTIC_PASSWORD=correct horse\n",
 }
 
 
@@ -164,11 +164,16 @@ def test_a_canary_is_promoted(laptop):
 
 
 def test_a_volume_is_restored(laptop, tmp_path):
-    repository = ("--repository", str(tmp_path), "--credentials", "credentials")
+    backup = {"": "@yearly", ".repository": str(tmp_path), ".secret": "restic"}
+    labels = json.dumps({f"shoal.backup{name}": value for name, value in backup.items()})
+    secret = base64.b64encode(b"RESTIC_PASSWORD=correct horse\n").decode()
+    laptop.api.ok("POST", "/secrets/create", {"Name": "restic", "Data": secret})
+    laptop.project.replace("compose.yaml", "deploy: {update_config", f"deploy: {{labels: {labels}, update_config")
+    laptop.run("deploy", "shop", "db")
     laptop.run("exec", "shop_db", "--", "sh", "-c", "echo saved >/data/row")
-    laptop.run("volume", "backup", "shop_db", "--volume", "shop_data", *repository)
+    laptop.run("volume", "backup", "shop_db")
     laptop.run("exec", "shop_db", "--", "rm", "/data/row")
-    assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace", *repository).stderr
+    assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace").stderr
     until(
         lambda: laptop.api.ok("GET", "/swarm/status?service=shop_db")[0]["RunningTasks"] or None,
         timeout_s=60,
