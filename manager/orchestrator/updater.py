@@ -48,8 +48,8 @@ def plan_update(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
         status = _begun(context)
     config = updatestatus.rules(service)
     if config.failure_action != "continue":
-        ended = [task for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
-        failures = [task for task in ended if _counts(task, config.monitor)]
+        ended = [(slot, task) for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
+        failures = [task for slot, task in ended if _counts(task, config.monitor) and not _runs_once(slot, task)]
         changed = len(dirty) + sum(
             any(_made_now(context, task, status) for task in slot.tasks) for slot in slots.values()
         )
@@ -196,6 +196,14 @@ def _counts(ended: Task, monitor: int) -> bool:
     """Whether a task's end speaks against the update: it came before the task ran, or while it was monitored."""
     status = ended.status
     return not status.ran_at or status.timestamp - status.ran_at <= monitor
+
+
+def _runs_once(slot: Slot, ended: Task) -> bool:
+    """Whether the task has completed for good, as the one before it did. A rollback would run that one again."""
+    policy = ended.spec.restart_policy
+    before = [task for task in slot.tasks if task.spec_version < ended.spec_version][-1:]
+    states = [task.status.state for task in (*before, ended)]
+    return policy is not None and policy.condition in ("none", "on-failure") and states == [TaskState.COMPLETE] * 2
 
 
 def _ended(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:

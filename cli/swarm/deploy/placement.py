@@ -67,9 +67,27 @@ class Placer:
         for group in self._groups():
             self._place(group)
         for service in self._stack.services:
+            self._check_replicas(service)
             workers = [node for node in self._eligible([service]) if self._cluster.nodes[node].role != "manager"]
             if workers and not service.spec.mode.on_each_node and any(map(_is_engine_socket, _binds(service.spec))):
                 self._note(service, "on a worker, the engine's socket shows only that node. Add node.role==manager")
+
+    def _check_replicas(self, service: StackService) -> None:
+        """Under Compose, all replicas share a volume."""
+        spec, current = service.spec, self._current.get(service.spec.name)
+        mounts = filter(is_local_volume, spec.task_template.container_spec.mounts)
+        shared = next((each.source for each in mounts if not each.read_only and "{{" not in each.source), "")
+        if not shared or spec.mode.on_each_node or self._replicas(service) < 2 or len(self._eligible([service])) < 2:
+            return
+        homes = self._homes(service)
+        if current is not None and len(homes) == 1 and self._replicas(service) > replicas_of(current.spec, current):
+            self._risk(
+                [service], f"volume {shared} is on {self._names(homes)}, and new replicas may run on other nodes"
+            )
+        else:
+            self._note(
+                service, f"each node has its own volume {shared}. To share it, constrain the replicas to one node"
+            )
 
     def _groups(self) -> list[list[StackService]]:
         groups: list[list[StackService]] = []

@@ -309,3 +309,21 @@ def test_a_rollback_of_ports_tries_a_slot_that_has_given_up_again() -> None:
 def test_scaling_is_no_update() -> None:
     service = make.service(2, version=1)
     assert plan(service, [make.task(service, 1)]).service is None
+
+
+@pytest.mark.parametrize(("before", "state"), [(S.COMPLETE, "completed"), (S.SHUTDOWN, "rollback_started")])
+def test_an_exit_with_0_fails_the_update_only_of_a_service_that_kept_running(before: TaskState, state: str) -> None:
+    policy, config = RestartPolicy(condition="on-failure"), UpdateConfig(failure_action="rollback")
+    old, updating = (
+        make.service(task=make.template(restart=policy)),
+        UpdateStatus(state="updating", started_at=100 * NS),
+    )
+    new = make.service(
+        task=make.template("busybox:2", restart=policy), update=config, version=2, update_status=updating
+    )
+    new = msgspec.structs.replace(new, previous_spec=old.spec)
+    tasks = [
+        make.task(old, state=before, desired=S.SHUTDOWN, created=1),
+        make.task(new, state=S.COMPLETE, desired=S.SHUTDOWN, created=101, at=102),
+    ]
+    assert plan(new, tasks).service.update_status.state == state

@@ -143,3 +143,13 @@ def test_the_socket_of_a_worker_gets_a_warning() -> None:
     placer = Placer(stack, {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
     placer.place()
     assert [note.partition(":")[0] for note in placer.notes] == ["s_any"]
+
+
+def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
+    data, running = copy("v", "w1", "s_db.1"), {"before": {"db": mounting("v")}, "homes": {"s_db": {"w1"}}}
+    refusal = "s_db: volume v is on w1, and new replicas may run on other nodes"
+    assert placed({"db": mounting("v", replicas=3)}, data, **running) == [refusal]
+    assert placed({"db": mounting("v", replicas=3, on="node.hostname==w1")}, data, **running) == {}
+    placer = Placer(stack_of({"db": mounting("v", replicas=2)}), {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
+    placer.place()
+    assert [note.partition(".")[0] for note in placer.notes] == ["s_db: each node has its own volume v"]
