@@ -202,11 +202,16 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
         given.setdefault(name, {})[option] = (label, value)
     if len(given) > ROUTES_MAX:
         raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
-    found = [_route(name or "", Options(given[None] | own)) for name, own in given.items()]
+    found = [_route(name or "", Options(_inherited(given[None], own) | own)) for name, own in given.items()]
     _check_together(found)
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
     trusted = {header: None for each in found for header in each.policy.identity_headers}
     return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
+
+
+def _inherited(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
+    """The main route's redirect would make a route with other host names unreachable."""
+    return {option: label for option, label in main.items() if option != "redirect" or "host" not in own}
 
 
 def _route(name: str, options: Options) -> HttpLabels:

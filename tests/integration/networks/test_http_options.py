@@ -235,6 +235,19 @@ def test_a_protected_prefix_is_not_reached_through_the_route_above_it(run: Run) 
     run(test)
 
 
+def test_a_protected_prefix_is_not_reached_through_a_stripped_one(run: Run) -> None:
+    admin = {"route.a.path": "/admin", "route.a.strip-prefix": "false", "route.a.basic-auth": "secret:users"}
+
+    async def test(node: Node) -> None:
+        await shop(node, {"path": "/app", "strip-prefix": "true"} | admin)
+        for target in ("/app/admin", "/app//admin/a", "/app/%61dmin"):
+            assert await statuses(node, "/", "--request-target", target) == {400}, target
+        assert node.received == []
+        assert await statuses(node, "/app/a/admin") == await statuses(node, "/admin/a", *ANN) == {200}
+
+    run(test)
+
+
 def test_forward_authentication(run: Run) -> None:
     asked: list[web.BaseRequest] = []
 

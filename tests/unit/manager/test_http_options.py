@@ -226,3 +226,8 @@ def test_only_another_port_replaces_the_tasks_and_each_keeps_its_own_until_then(
         backends = [HttpBackend(port=port) for port in ports]
         assert [each.outdated_backends.get("t", each.backend) for each in route.served] == backends
         assert [each.backend for each in httplabels.routes(httplabels.with_backends(wanted.labels, own))] == backends
+
+
+def test_a_route_with_its_own_host_inherits_no_redirect() -> None:
+    labels = routed({"redirect": "shop.test", "route.a.path": "/a", "route.b.host": "b.test"}).labels
+    assert [each.policy.redirect for each in httplabels.routes(labels)] == ["shop.test", "shop.test", ""]

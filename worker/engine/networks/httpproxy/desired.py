@@ -85,11 +85,14 @@ def derive(
                 if each.id in certificates and each.host in service.http.hosts and HOST_PATTERN.fullmatch(each.host):
                     desired.certificates[each.id] = each.host
     protected: dict[str, set[str]] = {}
+    unstripped: dict[str, set[str]] = {}
     for claim in claims:
         for host in claim.hosts if (claim.route.policy or NO_POLICY).controls_access else ():
             protected.setdefault(host, set()).update(claim.paths)
+            if not (claim.route.policy or NO_POLICY).strip_prefix:
+                unstripped.setdefault(claim.service.id, set()).update(claim.paths)
     for claim in sorted(claims, key=_precedence):
-        _add_route(desired, claim, _rules(claim, protected, users, listeners))
+        _add_route(desired, claim, _rules(claim, _confined(claim, protected, unstripped), users, listeners))
     asked = {each.route.policy.forward_auth for each in claims if each.route.policy is not None}
     names = {each.service for each in asked if each is not None and SERVICE_PATTERN.fullmatch(each.service)}
     for claim in claims if names else ():
@@ -109,12 +112,26 @@ def _precedence(claim: _Claim) -> tuple[bool, int, str]:
     return not any(task.serving for task in claim.service.tasks), -claim.route.priority, claim.service.id
 
 
+def _confined(
+    claim: _Claim, protected: Mapping[str, set[str]], unstripped: Mapping[str, set[str]]
+) -> list[tuple[str, str]]:
+    """(host, prefix) of the paths below the route's own by which its task would be asked for a protected path.
+
+    Args:
+        protected: by host, the prefixes of routes with access control.
+        unstripped: by service, those of them that its tasks see.
+    """
+    found = {(host, prefix) for host in claim.hosts for prefix in protected.get(host, ())}
+    if (claim.route.policy or NO_POLICY).strip_prefix:
+        seen = unstripped.get(claim.service.id, ())
+        found |= {(host, own + prefix[1:]) for host in claim.hosts for own in claim.paths for prefix in seen}
+    return sorted(each for each in found if each[1] not in claim.paths and each[1].startswith(tuple(claim.paths)))
+
+
 def _rules(
-    claim: _Claim, protected: Mapping[str, set[str]], users: Mapping[str, str], listeners: HttpListeners
+    claim: _Claim, below: Sequence[tuple[str, str]], users: Mapping[str, str], listeners: HttpListeners
 ) -> policy.Rules | None:
     route = claim.route
-    others = ((host, prefix) for host in claim.hosts for prefix in protected.get(host, ()) if prefix not in claim.paths)
-    below = sorted((host, prefix) for host, prefix in others if prefix.startswith(tuple(claim.paths)))
     if route.policy is None and not below:
         return None
     origin = listeners.origin("{}", tls=route.tls)
