@@ -25,6 +25,7 @@ nav:
       - changing-stacks.md
       - rebalance.md
       - monitoring.md
+      - history.md
       - swarm-wide.md
       - disk-space.md
       - managers.md

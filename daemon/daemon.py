@@ -18,6 +18,7 @@ from api.server.routers import (
     container,
     debug,
     disk,
+    history,
     httpproxy,
     image,
     logrotation,
@@ -56,6 +57,7 @@ from daemon.config.settings import Config
 from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
+from daemon.history.logs import SwarmLogSearch
 from daemon.listeners import forget_sockets, listen, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
@@ -73,6 +75,7 @@ from daemon.volumes.loader import SwarmVolumes
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins
+from worker.tasklogs.search import LogSearcher
 
 log = logging.getLogger(__name__)
 HOSTS, RESOLVER = Path("/etc/hosts"), Path("/etc/resolv.conf")
@@ -102,6 +105,7 @@ class Daemon:
         self._images = SwarmImages(self._engine, config)
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
         access_logs = AccessLogs(self._engine.networks.access_log)
+        log_search = SwarmLogSearch(LogSearcher(self._engine.task_logs.root, self._engine.containers.log_files))
         self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
         self._swarm = Swarm(
             config,
@@ -116,6 +120,7 @@ class Daemon:
                 (self._images.run, "images", OnFailure.RESTART),
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
+                (log_search.run, "log-search", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
@@ -158,6 +163,7 @@ class Daemon:
             *task.routes(self._swarm),
             *task_container.routes(self._swarm),
             *service_logs.routes(self._swarm),
+            *history.routes(self._swarm, log_search),
             *ui.routes(self._ui),
         ]
         new_app = partial(
@@ -202,6 +208,7 @@ class Daemon:
 
     async def _after_leaving(self) -> None:
         await remove_task_containers(self._engine)
+        await self._engine.task_logs.clear()
         self._volumes.clean_up(in_swarm=False)
 
     async def _report_metrics(self, stack: contextlib.AsyncExitStack) -> None:

@@ -38,6 +38,7 @@ from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.runtime.runtimes import Runtimes
 from worker.engine.usage import Usage
 from worker.engine.volumes.store import VolumeStore
+from worker.tasklogs.archive import LogArchive
 
 BUSYBOX = Path("/bin/busybox")
 """Debian's busybox-static; the built-in image is made from it when it is there."""
@@ -78,6 +79,7 @@ class Engine:
             clock,
             always_scope=config.cgroup_driver == "systemd",
         )
+        self.task_logs = LogArchive(data, config.task_logs, clock)
         self.containers = Containers(
             records=self.records,
             runtime=self.runtime,
@@ -94,6 +96,7 @@ class Engine:
             remap=self.remap,
             api_socket=api_socket,
             plugins=self.finder,
+            keep_log=self.task_logs.keep,
         )
         self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.logged_by
         self.client_files = ClientFiles(data / "buildkit", self.store.disk, clock)
@@ -137,6 +140,8 @@ class Engine:
             stack.push_async_callback(self.runtime.close)
             await self.containers.start_up()
             stack.push_async_callback(self.containers.close)
+            self.task_logs.start()
+            stack.push_async_callback(self.task_logs.close)
             await self.builder.start_up()
             await self.client_files.start_up()
             stack.push_async_callback(self.client_files.close)

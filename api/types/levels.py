@@ -35,6 +35,8 @@ IDENTITY_LEVEL = 4
 """The first level whose nodes report the identities of volumes, adopt copies, and check backups."""
 HISTORY_LEVEL = 4
 """The first level whose managers store the locks and revisions of stacks, and whose nodes look into directories."""
+TIMELINE_LEVEL = 4
+"""The first level whose nodes keep and search logs, and record the timeline and rates."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

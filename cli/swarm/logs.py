@@ -16,10 +16,12 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client
 from api.client.responses import decode
-from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable
 from api.types.logs import LogBatchView
+from api.types.logsearch import LogSearchMessage
+from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
-from base.clock import NS, parse_moment, rfc3339nano
+from base.clock import NS, parse_moment, parse_time, rfc3339nano
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
 from cli.swarm import accesslog
@@ -42,7 +44,8 @@ class Line(NamedTuple):
 def _parser() -> Parser:
     parser = Parser(
         "logs",
-        "Print the logs of all tasks of a stack or service, from all nodes, in the order of time.",
+        "Print the logs of all tasks of a stack or service, from all nodes, in the order of time. With --since or "
+        "--grep, and for a removed stack or service, also the logs that nodes have kept of removed tasks.",
         ["shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t", "shop --access"],
     )
     add = parser.add_argument
@@ -65,7 +68,12 @@ def main(words: Sequence[str]) -> str:
     if given.json and not given.access:
         raise InvalidArgument("--json needs --access")
     with connect(given, changes=False) as client:
-        services = services_named(client, given.name)
+        try:
+            services = services_named(client, given.name)
+        except NotFound:
+            if given.access or not _print_removed(client, given, since):
+                raise
+            return ""
         if given.access:
             names = [str(each.spec["Name"]) for each in services]
             accesslog.show(
@@ -107,6 +115,62 @@ def pattern_of(text: str | None) -> re.Pattern[str] | None:
         raise InvalidArgument(f"invalid --grep {text}: {error}") from None
 
 
+class _Found(NamedTuple):
+    """The result of a search on the nodes."""
+
+    lines: list[Line]
+    tasks: set[str]
+    missing: list[str]
+    outdated: set[str]
+    """The IDs of the nodes that cannot search."""
+
+
+def _search(client: Client, given: argparse.Namespace, since: int, **selection: object) -> _Found | None:
+    """None if the manager's release cannot search."""
+    found, rest = _Found([], set(), [], set()), b""
+    query = {"since": _seconds(since), "tail": given.tail, "grep": given.grep, **selection}
+    try:
+        for data in client.stream("/swarm/logs/search", **query):
+            *lines, rest = (rest + data).split(b"\n")
+            for message in (decode(line, LogSearchMessage) for line in lines):
+                source = f"{message.task}@{message.node}"
+                found.lines.extend(Line(_time(each.time), source, each.text.encode()) for each in message.lines)
+                found.tasks.update([message.task_id] if message.task_id else [])
+                if message.outdated:
+                    found.outdated.add(message.node_id)
+                elif message.missing:
+                    found.missing.append(f"node {message.node}: {message.missing}")
+    except NotSupported:
+        return None
+    return found
+
+
+def _time(text: str) -> int:
+    """0 for a damaged time."""
+    try:
+        return parse_time(text)
+    except ValueError:
+        return 0
+
+
+def _print_removed(client: Client, given: argparse.Namespace, since: int) -> bool:
+    """Returns whether a node has logs of a service or stack with this name."""
+    found = _search(client, given, since, services=given.name, stack=given.name)
+    if found is None:
+        return False
+    if not found.tasks:
+        output.warn(*(f"cannot look for kept logs on {each}" for each in found.missing))
+        return False
+    _Printer(timestamps=given.timestamps).print(found.lines)
+    _report(found.missing)
+    return True
+
+
+def _report(missing: Sequence[str]) -> None:
+    if missing:
+        raise Unavailable("\n".join(["some logs are missing:", *missing]))
+
+
 def _print(
     client: Client,
     services: Sequence[ServiceView],
@@ -114,10 +178,20 @@ def _print(
     since: int,
     pattern: re.Pattern[str] | None,
 ) -> None:
-    names, joiner, missing = _Names(client, services), Joiner(), []
+    printer, found = _Printer(timestamps=given.timestamps), None
+    if given.since is not None or given.grep is not None:
+        stack = given.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == given.name else ""
+        stack = "" if any(each.spec["Name"] == given.name for each in services) else stack
+        wanted = ",".join(str(each.spec["Name"]) for each in services)
+        found = _search(client, given, since, services=wanted, stack=stack, removed=given.follow)
+    held, missing = (found.lines, found.missing) if found else ([], [])
+    if found and not given.follow and not found.outdated:
+        printer.print(held)
+        _report(missing)
+        return
+    output.warn(*missing if given.follow else ())
+    names, joiner = _Names(client, services), Joiner()
     query = {"follow": given.follow, "tail": given.tail, "since": _seconds(since)}
-    printer = _Printer(timestamps=given.timestamps)
-    held: list[Line] = []
     for batch in _batches(client, {"services": ",".join(each.id for each in services), **query}):
         if batch is None:
             if given.follow:
@@ -126,11 +200,10 @@ def _print(
         elif batch.error:
             missing.append(f"{names.service(batch)}: {names.with_hostnames(batch.error)}")
             output.warn(*missing[-1:] if given.follow else ())
-        else:
+        elif not found or batch.task_id not in found.tasks:
             held += _matching(joiner.lines(batch, names.task(batch)), pattern)
     printer.print([*held, *_matching(joiner.rest(), pattern)])
-    if missing:
-        raise Unavailable("\n".join(["some logs are missing:", *missing]))
+    _report(missing)
 
 
 def _matching(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:

@@ -10,6 +10,7 @@ from base.clock import parse_duration
 from base.text import size
 from daemon.config.options import lowered
 from worker.engine.gc.policy import MARGIN_PERCENT, CacheRule, ImagePolicy
+from worker.tasklogs.retention import Limits
 
 _FILTERS = ("id", "parent", "type", "description", "inuse", "shared", "private")
 _LIMITS = ("ReservedSpace", "KeepStorage", "MaxUsedSpace", "MinFreeSpace")
@@ -23,6 +24,15 @@ def take_image_policy(settings: dict[str, Any]) -> ImagePolicy:
     if not MARGIN_PERCENT <= threshold <= 100:
         raise InvalidArgument(f"image-gc-threshold: {threshold} is not a percentage from {MARGIN_PERCENT} to 100")
     return ImagePolicy(enabled, default.max_age_ns if age is None else _duration("image-gc-max-age", age), threshold)
+
+
+def take_task_log_limits(settings: dict[str, Any]) -> Limits:
+    """Removes its keys from `settings`."""
+    default, age, text = Limits(), settings.pop("task-log-max-age", None), settings.pop("task-log-max-size", None)
+    most = default.max_bytes if text is None else size(str(text))
+    if most is None:
+        raise InvalidArgument(f"task-log-max-size: {text!r} is not a size such as 500MB")
+    return Limits(default.max_age_ns if age is None else _duration("task-log-max-age", age), most)
 
 
 def cache_rules(builder: Any) -> tuple[CacheRule, ...]:

@@ -146,6 +146,8 @@ OPTIONS: tuple[Option, ...] = (
         "disk usage in percent at which such images are removed earlier (default 85)",
         "number",
     ),
+    Option("task-log-max-age", ("--task-log-max-age",), "how long the logs of removed tasks are kept (default 168h)"),
+    Option("task-log-max-size", ("--task-log-max-size",), "disk space for these logs; 0 keeps none (default 1GB)"),
     Option("http-proxy", ("--http-proxy",), "proxy for HTTP requests to registries"),
     Option("https-proxy", ("--https-proxy",), "proxy for HTTPS requests to registries"),
     Option("no-proxy", ("--no-proxy",), "comma-separated hosts that are reached without a proxy"),

@@ -26,6 +26,7 @@ from worker.engine.containers.config.defaults import Defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.idmap import SAME, IdMap
 from worker.engine.networks.firewall.rules import ANY
+from worker.tasklogs.retention import Limits
 
 DEFAULT_CONFIG_FILE = Path("/etc/shoal/daemon.json")
 RELOADED = (
@@ -90,6 +91,7 @@ class Config(msgspec.Struct, frozen=True):
     max_download_attempts: int = 5
     pull_from_peers: bool = True
     image_policy: ImagePolicy = ImagePolicy()
+    task_logs: Limits = Limits()
     builder_gc: tuple[CacheRule, ...] = ()
     http_proxy: str = ""
     https_proxy: str = ""
@@ -211,6 +213,9 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     image_policy = ImagePolicy()
     with refusals.gathered():
         image_policy = gc.take_image_policy(settings)
+    task_logs = Limits()
+    with refusals.gathered():
+        task_logs = gc.take_task_log_limits(settings)
     if _turns_cdi_off(settings.get("features")):
         settings["cdi-spec-dirs"] = []
     for foreign in FOREIGN:
@@ -231,7 +236,12 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
             values[key] = tuple(str(item) for item in value)
     values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
     return Config(
-        **values, containers=containers, image_policy=image_policy, builder_gc=builder_gc, without_effect=tuple(idle)
+        **values,
+        containers=containers,
+        image_policy=image_policy,
+        task_logs=task_logs,
+        builder_gc=builder_gc,
+        without_effect=tuple(idle),
     )
 
 

@@ -3,6 +3,7 @@ the host."""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import msgspec
@@ -26,6 +27,7 @@ from worker.engine.syscalls.inotify import Directories
 
 DISK_THREADS = 4
 _MAPPED = "[0-9]*.[0-9]*"
+KeepLog = Callable[[ContainerRecord, Path], Awaitable[None]]
 ABOUT = "container.json"
 """The mirror copy of a container's record, in the container's directory."""
 
@@ -128,6 +130,8 @@ class Deps(msgspec.Struct):
     """A unix socket with the daemon's API, opened after the engine's start."""
     plugins: Finder = msgspec.field(default_factory=Finder)
     """Log drivers outside the daemon."""
+    keep_log: KeepLog | None = None
+    """Called with the log file of each container before it is removed; again if the removal is repeated."""
     directories: Directories = msgspec.field(default_factory=Directories)
     """Wakes followers of logs."""
     disk: Pool = msgspec.field(default_factory=lambda: Pool("containers", DISK_THREADS))

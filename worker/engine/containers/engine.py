@@ -18,7 +18,7 @@ from base.clock import Clock
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.containers.config.signals import parse_signal
-from worker.engine.containers.deps import Deps, Layout
+from worker.engine.containers.deps import Deps, KeepLog, Layout
 from worker.engine.containers.inspect.changes import Changes
 from worker.engine.containers.inspect.details import Inspector
 from worker.engine.containers.inspect.listing import Lister
@@ -42,6 +42,7 @@ from worker.engine.containers.lifecycle.restore import Restorer
 from worker.engine.containers.lifecycle.start import Starter
 from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.lifecycle.update import Updater
+from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.rootfs.sizes import Sizes
 from worker.engine.containers.store import Container, ContainerStore
@@ -80,6 +81,7 @@ class Containers:
         remap: Remap = NOT_REMAPPED,
         api_socket: Path | None = None,
         plugins: Finder | None = None,
+        keep_log: KeepLog | None = None,
     ) -> None:
         # `start_up` looks whether a plugin of that name is there.
         log_default = log_config(log_default or LogConfig(), find_plugin=lambda name: None)
@@ -100,6 +102,7 @@ class Containers:
             remap=remap,
             api_socket=api_socket,
             plugins=plugins or Finder(),
+            keep_log=keep_log,
         )
         self._rootfs = rootfs = Rootfs(deps.layout, deps.disk, docker_layout=deps.defaults.replace_docker)
         self._log_shipper = log_shipper = LogShipper(deps)
@@ -193,6 +196,12 @@ class Containers:
     def upper(self, ref: str) -> Path:
         """The directory with the container's own files above its image, in overlayfs's form."""
         return self._deps.layout.upper(self.get(ref).id)
+
+    def records(self) -> list[ContainerRecord]:
+        return [each.record for each in self._deps.store.all()]
+
+    def log_files(self) -> list[tuple[ContainerRecord, Path]]:
+        return [(record, self._deps.layout.log(record.id)) for record in self.records()]
 
     def states(self) -> Counter[str]:
         """How many containers are in each state."""

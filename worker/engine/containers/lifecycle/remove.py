@@ -166,6 +166,8 @@ class Remover:
         if volumes:
             await self._remove_volumes(container)
         faultpoint.reach("removal.volumes")
+        if deps.keep_log is not None:
+            await deps.keep_log(record, deps.layout.log(record.id))
         await self._rootfs.remove(record.id)
         faultpoint.reach("removal.root")
         await deps.images.release(record.image_id, record.id)

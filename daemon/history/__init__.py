@@ -1,0 +1,1 @@
+"""What has happened in the swarm: the logs of removed tasks, the timeline, and rates."""

@@ -1,0 +1,109 @@
+"""Searches in the logs of all nodes: a node's side, and the manager's, which asks all nodes at once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from api.errors import Forbidden, ShoalError, Unavailable
+from api.types.levels import TIMELINE_LEVEL
+from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
+from api.types.objects import Node
+from base.supervise import alongside
+from daemon.swarmwide.nodes import Nodes, is_manager, name_of, within
+from worker.tasklogs.search import LogSearcher
+
+if TYPE_CHECKING:
+    from daemon.swarm.node import SwarmMember
+    from worker.peers.stream import PeerStream
+
+SILENCE_S: Final = 15.0
+"""A searching node sends something every few seconds."""
+QUEUED_MAX: Final = 16
+
+
+def nodes_of(member: SwarmMember | None) -> Nodes:
+    """Raises Unavailable."""
+    if member is None or member.manager is None:
+        raise Unavailable("this node is no longer a manager")
+    return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, set())
+
+
+def is_outdated(node: Node) -> bool:
+    return node.description is not None and node.description.level < TIMELINE_LEVEL
+
+
+class SwarmLogSearch:
+    """One per daemon."""
+
+    def __init__(self, searcher: LogSearcher) -> None:
+        self._searcher = searcher
+        self._member: SwarmMember | None = None
+
+    async def run(self, member: SwarmMember) -> None:
+        """A `daemon.swarm.node.MemberService`."""
+
+        async def handle(stream: PeerStream) -> None:
+            if not is_manager(member, stream):
+                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not read logs")
+            async with aclosing(self._searcher.search(await stream.receive(LogSearch))) as found:
+                async for matches in found:
+                    await stream.send(matches)
+            await stream.send(LogMatches(done=True))
+
+        member.peers.serve(LOG_SEARCH_SERVICE, handle)
+        self._member = member
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._member = None
+
+    def search(self, search: LogSearch) -> AsyncGenerator[LogSearchMessage, None]:
+        """Nodes are read as fast as the caller reads. Needs no leader. Raises Unavailable."""
+        return self._merged(nodes_of(self._member), search)
+
+    async def _merged(self, nodes: Nodes, search: LogSearch) -> AsyncGenerator[LogSearchMessage, None]:
+        queue = asyncio.Queue[LogSearchMessage | None](QUEUED_MAX)
+
+        async def ask_all() -> None:
+            try:
+                async with asyncio.TaskGroup() as group:
+                    for node in nodes.view.all(Node):
+                        group.create_task(self._ask(nodes, node, search, queue), name="log-search/node")
+            except Exception:
+                await queue.put(None)
+                raise
+            await queue.put(None)
+
+        async with alongside(ask_all()) as asking:
+            while (message := await queue.get()) is not None:
+                yield message
+            await asking
+
+    async def _ask(
+        self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
+    ) -> None:
+        empty = LogSearchMessage(node_id=node.id, node=name_of(node))
+        if is_outdated(node):
+            await queue.put(replace(empty, missing="it runs an older release", outdated=True))
+            return
+        source = self._searcher.search(search) if node.id == nodes.own_id else _remote(nodes, node, search)
+        try:
+            async with aclosing(source) as found:
+                async for matches in found:
+                    if (task := matches.task) is not None:
+                        message = replace(empty, service_id=task.service_id, task_id=task.task_id, task=task.name)
+                        await queue.put(replace(message, lines=matches.lines, missing=matches.error))
+        except ShoalError as error:
+            await queue.put(replace(empty, missing=error.message))
+
+
+async def _remote(nodes: Nodes, node: Node, search: LogSearch) -> AsyncGenerator[LogMatches, None]:
+    async with nodes.connect(node, LOG_SEARCH_SERVICE) as stream:
+        await stream.send(search)
+        while not (matches := await within(SILENCE_S, stream.receive(LogMatches))).done:
+            yield matches

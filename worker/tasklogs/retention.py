@@ -1,0 +1,71 @@
+"""Decides which logs of removed tasks a node deletes. Pure."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from api.types.logsearch import LoggedTask
+from api.types.usage import TIGHT_BYTES, TIGHT_SHARE
+from base.clock import NS
+
+LOGS_MAX: Final = 10_000
+"""A fast crash loop would otherwise use up inodes, and slow every search."""
+
+
+class Limits(NamedTuple):
+    max_age_ns: int = 168 * 3600 * NS
+    max_bytes: int = 2**30
+
+    @property
+    def enabled(self) -> bool:
+        return self.max_age_ns > 0 and self.max_bytes > 0
+
+
+class KeptLog(NamedTuple):
+    task: LoggedTask
+    kept_ns: int
+    """When the task's container was removed."""
+    size: int
+
+
+def shortfall(free_bytes: int, disk_bytes: int) -> int:
+    """How many bytes have to be freed so that the disk is not nearly full."""
+    return max(0, min(int(TIGHT_SHARE * disk_bytes), TIGHT_BYTES) - free_bytes)
+
+
+def surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_bytes: int = 0) -> list[KeptLog]:
+    """Logs beyond the age limit; then those of the service that takes the most, so that one service cannot displace
+    the others. A service loses its oldest log first, and its first failure last."""
+    logs = sorted(logs, key=lambda each: each.task.ended_ns or each.kept_ns)
+    deleted = [each for each in logs if now_ns - each.kept_ns >= limits.max_age_ns]
+    rest = [each for each in logs if now_ns - each.kept_ns < limits.max_age_ns]
+    allowed = min(limits.max_bytes, sum(each.size for each in logs) - shortfall_bytes)
+    rest = _trim(rest, [1] * len(rest), LOGS_MAX, deleted)
+    _trim(rest, [each.size for each in rest], allowed, deleted)
+    return deleted
+
+
+def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[KeptLog]) -> list[KeptLog]:
+    """Adds to `deleted`, and returns the others. `logs`: the oldest first."""
+    total = sum(costs)
+    if total <= allowed:
+        return logs
+    queues: dict[str, list[int]] = {}
+    for at, each in enumerate(logs):
+        queues.setdefault(each.task.service, []).append(at)
+    for queue in queues.values():
+        first_failure = next((at for at in queue if logs[at].task.failed), None)
+        queue.sort(key=lambda at: (at != first_failure, -at))
+    largest = [(-sum(costs[at] for at in queue), queue[-1], service) for service, queue in queues.items()]
+    heapq.heapify(largest)
+    gone = set()
+    while largest and total > allowed:
+        negative, at, service = heapq.heappop(largest)
+        gone.add(queues[service].pop())
+        deleted.append(logs[at])
+        total -= costs[at]
+        if queues[service]:
+            heapq.heappush(largest, (negative + costs[at], queues[service][-1], service))
+    return [each for at, each in enumerate(logs) if at not in gone]
