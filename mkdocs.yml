@@ -27,6 +27,7 @@ nav:
       - monitoring.md
       - history.md
       - swarm-wide.md
+      - access.md
       - disk-space.md
       - managers.md
       - plugins.md

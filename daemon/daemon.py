@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from api.server.access.control import AccessControl
 from api.server.app import App
 from api.server.routers import (
     background,
@@ -58,7 +59,7 @@ from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
 from daemon.history.logs import SwarmLogSearch
-from daemon.listeners import forget_sockets, listen, listen_swarm_wide, open_sockets, unix_path
+from daemon.listeners import forget_sockets, listen, listen_for_readers, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.reloading import LiveSettings
@@ -131,7 +132,7 @@ class Daemon:
         self._gc = GarbageCollection(config, self._engine, self._images.needed)
         self._self_test = SelfTest(self._engine)
         networks = Networks(self._engine.networks, self._swarm, self._engine.events)
-        routes = [
+        self.routes = routes = [
             *unsupported.routes(),
             *system.routes(self._system),
             *container.routes(self._engine.containers),
@@ -167,7 +168,12 @@ class Daemon:
             *ui.routes(self._ui),
         ]
         new_app = partial(
-            App, server_name=f"Shoal/{VERSION}", cors_headers=config.api_cors_header, names=self._called, strict=True
+            App,
+            server_name=f"Shoal/{VERSION}",
+            cors_headers=config.api_cors_header,
+            names=self._called,
+            strict=True,
+            access=AccessControl(),
         )
         self._app, self._swarm_wide_app = new_app(routes), new_app(swarm_wide.routes(routes))
         self._app.authz = self._swarm_wide_app.authz = authz
@@ -195,9 +201,9 @@ class Daemon:
                 await self._report_metrics(stack)
             await self._ui.start(self._app, stack)
             await self._engine.containers.returned()
-            await listen(
-                self._swarm_wide_app if self._config.swarm_wide_api else self._app, self._config, self._sockets
-            )
+            main = self._swarm_wide_app if self._config.swarm_wide_api else self._app
+            await listen_for_readers(main, self._swarm_wide_app, self._config, stack)
+            await listen(main, self._config, self._sockets)
             await listen_swarm_wide(self._swarm_wide_app, self._config, self._sockets, stack)
             for problem in self._system.setting_problems():
                 log.warning("%s", problem)

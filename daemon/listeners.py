@@ -15,6 +15,7 @@ from pathlib import Path
 
 from api.errors import Conflict, InvalidArgument
 from api.server import tls
+from api.server.access.identity import Role
 from api.server.app import App
 from api.wire.hosts import DEFAULT_HOST, split_host
 from base import pem
@@ -23,6 +24,8 @@ from daemon.config.settings import Config
 log = logging.getLogger(__name__)
 BACKLOG = 1024
 SWARM_WIDE_SOCKET = "swarm.sock"
+READER_DIRECTORY = "reader"
+"""Holds only the readers' sockets, so a container can mount it and keep them when the daemon restarts."""
 SECOND_THOUGHTS_S = 15.0
 """Time to stop a daemon that is about to open this machine to everybody, perhaps by mistake."""
 LEAVING_S = 3.0
@@ -102,6 +105,29 @@ async def listen_swarm_wide(
     stack.callback(path.unlink, missing_ok=True)
     loop = asyncio.get_running_loop()
     app.add_listener(await loop.create_unix_server(app.protocol_factory(), sock=sock, backlog=BACKLOG))
+
+
+async def listen_for_readers(main: App, swarm_wide: App, config: Config, stack: contextlib.AsyncExitStack) -> None:
+    """Serve both APIs with the reader role. The daemon starts even if that fails."""
+    directory, loop = config.exec_root / READER_DIRECTORY, asyncio.get_running_loop()
+    for name, app in (("shoal.sock", main), (SWARM_WIDE_SOCKET, swarm_wide)):
+        # A container may have write access to the directory, so the socket gets its owner and mode elsewhere.
+        path, new = directory / name, config.exec_root / "reader.new"
+        try:
+            directory.mkdir(exist_ok=True)
+            directory.chmod(0o755)
+            sock = _unix_socket(new, config.reader_group)
+            app.add_listener(await loop.create_server(app.protocol_factory(Role.READER), sock=sock, backlog=BACKLOG))
+            new.replace(path)
+        except (OSError, Conflict) as error:
+            log.warning("failed to open the readers' socket path=%s error=%s", path, error)
+        else:
+            stack.callback(_remove, path)
+
+
+def _remove(path: Path) -> None:
+    with contextlib.suppress(OSError):
+        path.unlink()
 
 
 async def listen_privately(app: App, path: Path) -> None:

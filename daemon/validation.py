@@ -56,11 +56,12 @@ def _failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> lis
 
 
 def _group(config: Config) -> None:
-    try:
-        if config.group and not config.group.isdecimal():
-            grp.getgrnam(config.group)
-    except (KeyError, ValueError):
-        raise InvalidArgument(f"group: {config.group} does not exist") from None
+    for key, group in (("group", config.group), ("reader-group", config.reader_group)):
+        try:
+            if group and not group.isdecimal():
+                grp.getgrnam(group)
+        except (KeyError, ValueError):
+            raise InvalidArgument(f"{key}: {group} does not exist") from None
 
 
 def _roots(config: Config) -> None:

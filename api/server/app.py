@@ -10,6 +10,7 @@ import re
 import time
 import urllib.parse
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, cast
 
 import msgspec
@@ -18,12 +19,14 @@ from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
 from api.server import origins
+from api.server.access.control import AccessControl
+from api.server.access.identity import Role
 from api.server.authorization import AuthzMiddleware, authorize_response, authorized
 from api.server.connection import Connection, ConnectionServer
 from api.server.errormap import status_of, words_of
 from api.server.hijack import Hijacked
 from api.server.http import Route, version_of
-from api.server.requestkeys import HEADERS, HIJACKED, STREAMING, VERSION
+from api.server.requestkeys import HEADERS, HIJACKED, IDENTITY, STREAMING, VERSION
 from api.wire import versions
 from base import diskerrors
 from base.supervise import TaskOwner
@@ -93,12 +96,14 @@ class App:
         cors_headers: str = "",
         names: Iterable[str] = ("localhost",),
         strict: bool = False,
+        access: AccessControl | None = None,
     ) -> None:
         """
         Args:
             cors_headers: the origin whose pages may use the API.
             names: this machine's names.
             strict: without TLS, clients have to use one of them (`origins.py`).
+            access: without it, no client is identified, and all are administrators.
         """
         self._router = Router(routes)
         self._headers = {
@@ -116,6 +121,7 @@ class App:
         self._names: set[str] = set()
         self.know(names)
         self._strict = strict
+        self._access = access
         self._changes = TaskOwner("api-changes")
         self.observe: Observe | None = None
         """Called for each answered request."""
@@ -128,8 +134,9 @@ class App:
         """More names of this machine."""
         self._names.update(name.lower() for name in names)
 
-    def protocol_factory(self) -> ConnectionServer:
-        """Makes the protocol of each connection; made on first use, in the running loop."""
+    def protocol_factory(self, role: Role = Role.ADMIN) -> Callable[[], Connection]:
+        """Makes the protocol of each connection to a socket that gives this role. Call it in the running loop."""
+        assert role is Role.ADMIN or self._access is not None
         if self._server is None:
             self._server = ConnectionServer(
                 cast(Any, self._handle),
@@ -141,7 +148,7 @@ class App:
                 max_field_size=LINE_BYTES_MAX,
                 lingering_time=LINGER_S,
             )
-        return self._server
+        return self._server if self._access is None else partial(self._server, partial(self._access.connect, role))
 
     def add_listener(self, listener: asyncio.Server) -> None:
         """Own a listening server made with `protocol_factory`."""
@@ -160,11 +167,15 @@ class App:
         loop = asyncio.get_running_loop()
         request = web.Request(message, payload, protocol, writer, task, loop, client_max_size=1 << 62)
         request[VERSION] = None
+        if self._access is not None:
+            request[IDENTITY] = protocol.identity
         request[HEADERS] = self._headers | {"Api-Version": versions.text(versions.NEWEST)}
         return request
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         try:
+            if self._access is not None:
+                await self._access.admit(request)
             response = await self._run(request)
         except asyncio.CancelledError:
             raise
@@ -197,15 +208,20 @@ class App:
         request._match_info = match
         began = time.perf_counter()
         try:
-            if self.authz is None:
-                return await self._respond(route, request, path)
-            question = await authorized(self.authz, route, request)
-            response = await self._respond(route, request, path)
-            await authorize_response(self.authz, question, route, response)
-            return response
+            if self._access is None:
+                return await self._authorized(route, request, path)
+            return await self._access.serve(request, route, partial(self._authorized, route, request, path))
         finally:
             if self.observe is not None:
                 self.observe(request.method, route.path, time.perf_counter() - began)
+
+    async def _authorized(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
+        if self.authz is None:
+            return await self._respond(route, request, path)
+        question = await authorized(self.authz, route, request)
+        response = await self._respond(route, request, path)
+        await authorize_response(self.authz, question, route, response)
+        return response
 
     def _refuse_pages(self, request: web.Request) -> None:
         """Raises Forbidden."""

@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any
+from collections.abc import Callable
+from typing import Any, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web_protocol import RequestHandler
 
+from api.server.access.identity import Identity
 from api.wire import hijack
 
 log = logging.getLogger(__name__)
@@ -26,7 +28,18 @@ log = logging.getLogger(__name__)
 class Connection(RequestHandler):
     """The protocol of an accepted connection until its hijacking."""
 
-    __slots__ = ("_head", "_held", "_hijacker", "_last", "_own", "held_eof", "http2", "taking_over")
+    __slots__ = (
+        "_head",
+        "_held",
+        "_hijacker",
+        "_last",
+        "_own",
+        "held_eof",
+        "http2",
+        "identity",
+        "on_connect",
+        "taking_over",
+    )
 
     def __init__(self, server: web.Server, **kwargs: Any) -> None:
         super().__init__(server, **kwargs)
@@ -39,6 +52,13 @@ class Connection(RequestHandler):
         self.held_eof = False
         self.http2 = False
         """The client began with HTTP/2's preface, and reads no response of HTTP/1.1."""
+        self.identity: Identity | None = None
+        self.on_connect: Callable[[asyncio.Transport], Identity] | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self.on_connect is not None:
+            self.identity = self.on_connect(cast(asyncio.Transport, transport))
 
     @property
     def between_requests(self) -> bool:
@@ -126,5 +146,7 @@ class Connection(RequestHandler):
 class ConnectionServer(web.Server):
     """Makes a `Connection` for each accepted client."""
 
-    def __call__(self) -> RequestHandler:
-        return Connection(self, loop=asyncio.get_running_loop(), **self._kwargs)
+    def __call__(self, on_connect: Callable[[asyncio.Transport], Identity] | None = None) -> Connection:
+        connection = Connection(self, loop=asyncio.get_running_loop(), **self._kwargs)
+        connection.on_connect = on_connect
+        return connection

@@ -10,11 +10,12 @@ from typing import Any, TypeVar, cast
 import msgspec
 from aiohttp import web
 
-from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.errors import Internal, InvalidArgument, NotSupported, ShoalError
+from api.server.access.identity import Role
 from api.server.connection import Connection
 from api.server.errormap import words_of
 from api.server.hijack import RawStream
-from api.server.requestkeys import BODY, HEADERS, HIJACKED, LINGER_S, STREAMING, VERSION
+from api.server.requestkeys import BODY, HEADERS, HIJACKED, IDENTITY, LINGER_S, REDACT, STREAMING, VERSION, WHOLE
 from api.types import lenient
 from api.types.auth import AuthConfig, decode_auth
 from api.types.since import FIRST, Version
@@ -34,6 +35,7 @@ __all__ = [
     "flag",
     "hijack",
     "integer",
+    "is_admin",
     "is_first",
     "json_stream",
     "raw_stream",
@@ -140,7 +142,8 @@ async def read_body(request: web.Request) -> bytes:
 
 def to_json(request: web.Request, value: Any) -> bytes:
     """`value` in the shape of the request's version."""
-    return msgspec.json.encode(versions.turned_down(value, request[VERSION]))
+    encoded = msgspec.json.encode(versions.turned_down(value, request[VERSION]))
+    return request[REDACT](encoded) if REDACT in request else encoded
 
 
 def reply(request: web.Request, value: Any, status: int = 200) -> web.Response:
@@ -188,6 +191,11 @@ def version_of(request: web.Request) -> Version:
     return request[VERSION] or versions.NEWEST
 
 
+def is_admin(request: web.Request) -> bool:
+    """Whether the client may see secret values."""
+    return IDENTITY not in request or request[IDENTITY].role is Role.ADMIN
+
+
 def is_first(request: web.Request) -> bool:
     """Whether the client speaks API 1.24."""
     return version_of(request) == FIRST
@@ -227,6 +235,8 @@ async def json_stream(request: web.Request) -> JsonStream:
 
 async def raw_stream(request: web.Request, content_type: str) -> web.StreamResponse:
     """Send the head of a chunked answer."""
+    if WHOLE in request:
+        raise Internal("a stream cannot be filtered for a reader")
     response = web.StreamResponse(headers={"Content-Type": content_type})
     request[STREAMING] = response
     response.headers.update(request[HEADERS])

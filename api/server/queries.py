@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.http import flag, integer, is_first, text
+from api.server.http import flag, integer, is_admin, is_first, text
 from api.types.stream import AttachOptions, LogOptions
 from base.clock import parse_time
 from base.text import whole
@@ -41,7 +41,7 @@ def log_options(request: web.Request) -> LogOptions:
         stderr=stderr,
         follow=flag(request, "follow"),
         timestamps=flag(request, "timestamps"),
-        details=flag(request, "details"),
+        details=flag(request, "details") and is_admin(request),  # `--log-opt env` puts variables there
         since_ns=moment(request, "since"),
         until_ns=moment(request, "until"),
         tail=-1 if tail is None else tail,

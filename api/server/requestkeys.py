@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from aiohttp import web
 
+from api.server.access.identity import Identity
 from api.server.hijack import RawStream
 from api.types.since import Version
 
@@ -19,3 +22,9 @@ HIJACKED: web.RequestKey[RawStream] = web.RequestKey("hijacked", RawStream)
 """The stream in place of the connection, if any."""
 LINGER_S: web.RequestKey[float] = web.RequestKey("linger", float)
 """`RawStream.linger_s`, if the request takes its connection over."""
+IDENTITY: web.RequestKey[Identity] = web.RequestKey("identity", Identity)
+"""The client; absent on a server without access control."""
+REDACT: web.RequestKey[Callable[[bytes], bytes]] = web.RequestKey("redact")
+"""Reduces a document of a stream to what the client may see."""
+WHOLE: web.RequestKey[bool] = web.RequestKey("whole", bool)
+"""The response is filtered after the handler has returned, so it must not be a stream."""

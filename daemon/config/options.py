@@ -35,6 +35,7 @@ OPTIONS: tuple[Option, ...] = (
     Option("tlskey", ("--tlskey",), "TLS private key of the API (default ~/.docker/key.pem)"),
     Option("pidfile", ("-p", "--pidfile"), "file for the daemon's PID"),
     Option("group", ("-G", "--group"), "group that may use the unix sockets"),
+    Option("reader-group", ("--reader-group",), "group that may use the read-only sockets in EXEC-ROOT/reader"),
     Option("log-level", ("-l", "--log-level"), f"one of {', '.join(LOG_LEVELS)}"),
     Option("log-format", ("--log-format",), "format of the daemon's log: text or json"),
     Option("debug", ("-D", "--debug"), "set the log level to debug", "switch"),

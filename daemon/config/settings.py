@@ -57,6 +57,7 @@ class Config(msgspec.Struct, frozen=True):
     tlskey: Path = CERTIFICATES / "key.pem"
     pidfile: Path | None = None
     group: str = ""
+    reader_group: str = ""
     log_level: str = "info"
     log_format: str = "text"
     labels: tuple[str, ...] = ()

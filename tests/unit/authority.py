@@ -24,10 +24,10 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         return cls(key, _certificate("authority", key, key, "authority", authority=True))
 
-    def issue(self, name: str, certificate: Path, key: Path) -> None:
+    def issue(self, name: str, certificate: Path, key: Path, unit: str = "") -> None:
         """Write a certificate for `name`, and its key."""
         own = ec.generate_private_key(ec.SECP256R1())
-        issued = _certificate(name, own, self.key, "authority", authority=False)
+        issued = _certificate(name, own, self.key, "authority", authority=False, unit=unit)
         certificate.write_bytes(issued.public_bytes(serialization.Encoding.PEM))
         key.write_bytes(
             own.private_bytes(
@@ -40,13 +40,22 @@ class Authority:
 
 
 def _certificate(
-    name: str, key: ec.EllipticCurvePrivateKey, signer: ec.EllipticCurvePrivateKey, issuer: str, *, authority: bool
+    name: str,
+    key: ec.EllipticCurvePrivateKey,
+    signer: ec.EllipticCurvePrivateKey,
+    issuer: str,
+    *,
+    authority: bool,
+    unit: str = "",
 ) -> x509.Certificate:
     def called(text: str) -> x509.Name:
         return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
     now = datetime.datetime.now(datetime.UTC)
-    builder = x509.CertificateBuilder(called(issuer), called(name), key.public_key(), x509.random_serial_number())
+    units = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit)] if unit else []
+    builder = x509.CertificateBuilder(
+        called(issuer), x509.Name([*units, *called(name)]), key.public_key(), x509.random_serial_number()
+    )
     builder = builder.not_valid_before(now - datetime.timedelta(days=1)).not_valid_after(
         now + datetime.timedelta(days=1)
     )

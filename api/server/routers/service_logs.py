@@ -11,7 +11,7 @@ from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
 from api.server.backends import ClusterBackend
-from api.server.http import Route, stream_type, text
+from api.server.http import Route, flag, is_admin, stream_type, text
 from api.server.queries import log_options
 from api.server.streams import send_all
 from api.types.logs import INCOMPLETE, LogBatchView, LogLineView, LogPiece, LogsMessage, LogsWanted
@@ -61,7 +61,8 @@ def routes(backend: ClusterBackend) -> list[Route]:
     ) -> web.StreamResponse:
         async with aclosing(backend.control().logs(wanted)) as messages:
             await anext(messages)  # a failure before the first line is an HTTP status
-            pieces = output(messages, options, wanted.service_id, framed=not tty)
+            shown = messages if is_admin(request) else _without_attributes(messages)
+            pieces = output(shown, options, wanted.service_id, framed=not tty)
             return await send_all(request, pieces, stream_type(request, framed=not tty))
 
     return [
@@ -78,7 +79,14 @@ def _options(request: web.Request) -> LogOptions:
         raise InvalidArgument("negative tail values not supported")
     if tail not in ("", "all") and whole(tail) is None:
         raise InvalidArgument('tail value must be a positive integer or "all"')
-    return log_options(request)
+    return msgspec.structs.replace(log_options(request), details=flag(request, "details"))
+
+
+async def _without_attributes(messages: AsyncIterator[LogsMessage]) -> AsyncIterator[LogsMessage]:
+    """`--log-opt env` puts variables among them. The docker CLI needs the other details."""
+    replace = msgspec.structs.replace
+    async for message in messages:
+        yield replace(message, pieces=[replace(piece, attributes={}) for piece in message.pieces])
 
 
 def _wanted(options: LogOptions, *, service_id: str, task_id: str = "") -> LogsWanted:

@@ -1,0 +1,46 @@
+"""The server's entry to access control: identifies connections, and applies roles to their requests."""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiohttp import web
+
+from api.server.access import readers
+from api.server.access.identity import Identity, Role, identify
+from api.server.access.limits import REQUEST_S, ReaderLimits
+from api.server.http import Route
+from api.server.requestkeys import IDENTITY
+
+_TOO_MANY = (
+    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
+    b'{"message":"too many connections of readers"}\n'
+)
+
+
+class AccessControl:
+    """One per daemon, for all of its sockets."""
+
+    def __init__(self) -> None:
+        self._limits = ReaderLimits()
+
+    def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
+        """For each new connection to a socket that gives `role`."""
+        who = identify(transport, role)
+        if who.role is not Role.ADMIN and not self._limits.admit(who, transport):
+            transport.write(_TOO_MANY)
+            transport.close()
+        return who
+
+    async def admit(self, request: web.Request) -> None:
+        """For each request, also one without a route."""
+        if (who := request[IDENTITY]).role is not Role.ADMIN:
+            account = self._limits.account(who)
+            await account.wait()
+            account.charge(REQUEST_S)
+
+    async def serve(self, request: web.Request, route: Route, work: readers.Work) -> web.StreamResponse:
+        """Raises Forbidden, and what `work` raises."""
+        if (who := request[IDENTITY]).role is Role.ADMIN:
+            return await work()
+        return await readers.serve(request, route, who, self._limits.account(who), work)

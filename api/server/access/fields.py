@@ -1,0 +1,336 @@
+"""What readers see of each field of a response. A field that is not named here is dropped. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from api.server.access.masks import (
+    action,
+    arguments,
+    command,
+    hidden,
+    labels,
+    message,
+    options,
+    proxy,
+    public,
+    text,
+    variables,
+)
+from api.types.container import ContainerConfig
+from api.types.secret import DependencySpec
+from api.types.swarm import EndpointSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
+
+
+class Fields:
+    """Of one struct, by JSON key."""
+
+    def __init__(self, shown: str, /, **special: Any) -> None:
+        """
+        Args:
+            shown: the keys that readers see, separated by spaces. A struct among them has its own entry.
+            special: a function of `masks.py`, or the type that an untyped value has. Keys that a converter adds to
+                the struct's own belong here too.
+        """
+        self.shown = frozenset(shown.split())
+        self.special = special
+
+
+FIELDS: Final[dict[str, Fields]] = {
+    "container.ContainerConfig": Fields(
+        "Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty OpenStdin StdinOnce "
+        "Healthcheck Image Volumes WorkingDir NetworkDisabled MacAddress StopSignal StopTimeout Shell",
+        Env=variables,
+        Cmd=arguments,
+        Entrypoint=command,
+        OnBuild=hidden,
+        ArgsEscaped=public,
+        Labels=labels,
+    ),
+    "container.ContainerInspect": Fields(
+        "Id Created State Image ResolvConfPath HostnamePath HostsPath LogPath Name RestartCount Driver Platform "
+        "MountLabel ProcessLabel AppArmorProfile ExecIDs HostConfig GraphDriver Storage SizeRw SizeRootFs Mounts "
+        "Config NetworkSettings DefaultRuntime",
+        Path=command,
+        Args=arguments,
+    ),
+    "container.ContainerState": Fields(
+        "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt Health", Error=message
+    ),
+    "container.ContainerSummary": Fields(
+        "Id Names Image ImageID Created Ports SizeRw SizeRootFs State Status HostConfig NetworkSettings Mounts Health",
+        Command=command,
+        Labels=labels,
+    ),
+    "container.DeviceMapping": Fields("PathOnHost PathInContainer CgroupPermissions"),
+    "container.DeviceRequest": Fields("Driver Count DeviceIDs Capabilities Options"),
+    "container.Empty": Fields(""),
+    "container.GraphDriver": Fields("Name Data"),
+    "container.Health": Fields("Status FailingStreak Log"),
+    "container.HealthConfig": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=command),
+    "container.HealthResult": Fields("Start End ExitCode", Output=text),
+    "container.HealthSummary": Fields("Status FailingStreak"),
+    "container.HostConfig": Fields(
+        "CpuShares Memory CgroupParent BlkioWeight BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps "
+        "BlkioDeviceReadIOps BlkioDeviceWriteIOps CpuPeriod CpuQuota CpusetCpus CpusetMems Devices KernelMemory "
+        "MemoryReservation MemorySwap MemorySwappiness OomKillDisable PidsLimit Ulimits CpuPercent IOMaximumIOps "
+        "IOMaximumBandwidth NanoCpus CpuRealtimePeriod CpuRealtimeRuntime CpuCount KernelMemoryTCP DeviceRequests "
+        "Binds ContainerIDFile LogConfig NetworkMode PortBindings RestartPolicy AutoRemove VolumeDriver VolumesFrom "
+        "CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd IpcMode Cgroup Links OomScoreAdj PidMode "
+        "Privileged PublishAllPorts ReadonlyRootfs SecurityOpt StorageOpt Tmpfs UTSMode UsernsMode ShmSize Sysctls "
+        "Runtime Isolation ConsoleSize Init Mounts DeviceCgroupRules MaskedPaths ReadonlyPaths CgroupnsMode "
+        "Annotations"
+    ),
+    "container.LogConfig": Fields("Type", Config=options),
+    "container.MountPoint": Fields("Name Source Destination Driver Mode RW Propagation Type"),
+    "container.NetworkSettings": Fields(
+        "Bridge SandboxID HairpinMode LinkLocalIPv6Address LinkLocalIPv6PrefixLen Ports SandboxKey EndpointID Gateway "
+        "GlobalIPv6Address GlobalIPv6PrefixLen IPAddress IPPrefixLen IPv6Gateway MacAddress Networks",
+        SecondaryIPAddresses=public,
+        SecondaryIPv6Addresses=public,
+    ),
+    "container.Port": Fields("IP PrivatePort PublicPort Type"),
+    "container.RestartPolicy": Fields("Name MaximumRetryCount"),
+    "container.RootFSStorage": Fields("Snapshot"),
+    "container.Snapshot": Fields("Name"),
+    "container.Storage": Fields("RootFS"),
+    "container.SummaryHostConfig": Fields("NetworkMode Annotations"),
+    "container.SummaryNetworks": Fields("Networks"),
+    "container.ThrottleDevice": Fields("Path Rate"),
+    "container.Ulimit": Fields("Name Soft Hard"),
+    "container.WeightDevice": Fields("Path Weight"),
+    "endpoint.EndpointIPAMConfig": Fields("IPv4Address IPv6Address LinkLocalIPs"),
+    "endpoint.EndpointSettings": Fields(
+        "IPAMConfig Links Aliases NetworkID EndpointID Gateway IPAddress IPPrefixLen IPv6Gateway GlobalIPv6Address "
+        "GlobalIPv6PrefixLen MacAddress DriverOpts GwPriority DNSNames WishedAliases"
+    ),
+    "endpoint.PortBinding": Fields("HostIp HostPort"),
+    "event.EventActor": Fields("ID", Attributes=labels),
+    "event.EventMessage": Fields("id from Type Actor scope time timeNano", status=action, Action=action),
+    "genericresource.DiscreteResource": Fields("Kind Value"),
+    "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
+    "genericresource.NamedResource": Fields("Kind Value"),
+    "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=message),
+    "httpproxy.HttpReport": Fields(
+        "HttpPort HttpsPort Constraints TrustedProxies AcmeTermsAccepted AcmeEmail Routes Proxies AccessLog",
+        AcmeDirectory=message,
+    ),
+    "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
+    "httpproxy.ProxyReport": Fields("Node State", Error=message),
+    "httpproxy.RouteReport": Fields(
+        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes"
+    ),
+    "image.GraphDriver": Fields("Name Data"),
+    "image.ImageInspect": Fields(
+        "Id RepoTags RepoDigests Parent Created Container DockerVersion Author Architecture Variant Os OsVersion Size "
+        "VirtualSize GraphDriver RootFS Metadata",
+        Config=ContainerConfig,
+        ContainerConfig=ContainerConfig,
+        Manifests=public,
+        Identity=public,
+        Comment=message,
+    ),
+    "image.ImageMetadata": Fields("LastTagTime"),
+    "image.ImageSummary": Fields(
+        "Id ParentId RepoTags RepoDigests Created Size VirtualSize Labels SharedSize Containers", Manifests=public
+    ),
+    "image.RootFS": Fields("Type Layers"),
+    "mount.ImageOptions": Fields("Subpath"),
+    "mount.Mount": Fields(
+        "Type Source Target ReadOnly Consistency BindOptions VolumeOptions TmpfsOptions ImageOptions"
+    ),
+    "network.ConfigReference": Fields("Network"),
+    "network.IPAM": Fields("Driver Options Config"),
+    "network.IPAMConfig": Fields("Subnet IPRange Gateway AuxiliaryAddresses AuxAddress"),
+    "network.IPAMStatus": Fields("Subnets"),
+    "network.Network": Fields(
+        "Name Id Created Scope Driver EnableIPv4 EnableIPv6 IPAM Internal Attachable Ingress ConfigFrom ConfigOnly "
+        "Containers Options Labels Peers Services Status"
+    ),
+    "network.NetworkContainer": Fields("Name EndpointID MacAddress IPv4Address IPv6Address"),
+    "network.NetworkPeer": Fields("Name IP"),
+    "network.NetworkService": Fields("VIP Ports LocalLBIndex Tasks"),
+    "network.NetworkStatus": Fields("IPAM"),
+    "network.NetworkTask": Fields("Name EndpointID EndpointIP Info"),
+    "network.SubnetStatus": Fields("IPsInUse DynamicIPsAvailable"),
+    "overview.Problem": Fields("About Kind ID Name", What=message, Why=message, Cure=message),
+    "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
+    "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
+    "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
+    "servicestatus.RolloutReport": Fields("State StartedAt UpdatedTasks", Message=message, LastFailure=message),
+    "servicestatus.RunReport": Fields("ScheduledAt StartedAt FinishedAt CompletedTasks FailedTasks"),
+    "servicestatus.ScalingReport": Fields("Min Max Targets Paused LastChange LastReason"),
+    "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
+    "servicestatus.ServiceReport": Fields(
+        "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
+        "CompletedTasks Problems Http"
+    ),
+    "servicestatus.VolumesReport": Fields("Policy Homes"),
+    "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=message, Hint=message, Cause=message),
+    "stacks.LockView": Fields("Holder Since ExpiresAt"),
+    "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Services"),
+    "stacks.StackHistory": Fields("Lock Revisions Present"),
+    "swarm.AppArmorOptions": Fields("Mode"),
+    "swarm.BindOptions": Fields(
+        "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"
+    ),
+    "swarm.CAConfig": Fields(
+        "NodeCertExpiry ExternalCAs SigningCACert ForceRotate", SigningCAKey=text, ExternalCA=hidden
+    ),
+    "swarm.ConfigReference": Fields("File Runtime ConfigID ConfigName"),
+    "swarm.ContainerSpec": Fields(
+        "Image Hostname Dir User Groups TTY OpenStdin ReadOnly Mounts StopSignal StopGracePeriod Healthcheck Hosts "
+        "DNSConfig Privileges Init Sysctls CapabilityAdd CapabilityDrop Ulimits OomScoreAdj Secrets Configs "
+        "WaitForAttach",
+        Command=command,
+        Args=arguments,
+        Env=variables,
+        Isolation=public,
+        Labels=labels,
+    ),
+    "swarm.DNSConfig": Fields("Nameservers Search Options"),
+    "swarm.DispatcherConfig": Fields("HeartbeatPeriod"),
+    "swarm.Driver": Fields("Name", Options=options),
+    "swarm.EncryptionConfig": Fields("AutoLockManagers"),
+    "swarm.EndpointSpec": Fields("Mode Ports"),
+    "swarm.ExternalCA": Fields("Protocol CACert", Options=options, URL=message),
+    "swarm.FileTarget": Fields("Name UID GID Mode"),
+    "swarm.GlobalJob": Fields(""),
+    "swarm.GlobalService": Fields(""),
+    "swarm.HealthCheck": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=command),
+    "swarm.Mount": Fields("Type Source Target ReadOnly Consistency BindOptions VolumeOptions TmpfsOptions"),
+    "swarm.NetworkAttachmentConfig": Fields("Target Aliases DriverOpts"),
+    "swarm.NodeSpec": Fields("Name Labels Role Availability"),
+    "swarm.OrchestrationConfig": Fields("TaskHistoryRetentionLimit"),
+    "swarm.PinnedImage": Fields("ID Platforms Name NodeID NamedAt Exact"),
+    "swarm.Placement": Fields("Constraints Preferences MaxReplicas Platforms"),
+    "swarm.PlacementPreference": Fields("Spread"),
+    "swarm.Platform": Fields("Architecture OS"),
+    "swarm.PortConfig": Fields("Name Protocol TargetPort PublishedPort PublishMode"),
+    "swarm.Privileges": Fields("Seccomp AppArmor NoNewPrivileges", CredentialSpec=hidden, SELinuxContext=hidden),
+    "swarm.RaftConfig": Fields(
+        "SnapshotInterval KeepOldSnapshots LogEntriesForSlowFollowers HeartbeatTick ElectionTick"
+    ),
+    "swarm.ReplicatedJob": Fields("MaxConcurrent TotalCompletions"),
+    "swarm.ReplicatedService": Fields("Replicas"),
+    "swarm.ResourceRequirements": Fields("Limits Reservations SwapBytes MemorySwappiness"),
+    "swarm.Resources": Fields("NanoCPUs MemoryBytes Pids GenericResources CPU Memory"),
+    "swarm.RestartPolicy": Fields("Condition Delay MaxAttempts Window"),
+    "swarm.SeccompOptions": Fields("Mode Profile"),
+    "swarm.SecretReference": Fields("File SecretID SecretName"),
+    "swarm.ServiceMode": Fields("Replicated Global ReplicatedJob GlobalJob"),
+    "swarm.ServiceSpec": Fields(
+        "Name TaskTemplate Mode UpdateConfig RollbackConfig Networks EndpointSpec", Labels=labels
+    ),
+    "swarm.SpreadOver": Fields("SpreadDescriptor"),
+    "swarm.SwarmSpec": Fields("Name Labels Orchestration Raft Dispatcher CAConfig TaskDefaults EncryptionConfig"),
+    "swarm.TaskDefaults": Fields("LogDriver"),
+    "swarm.TaskSpec": Fields(
+        "ContainerSpec Resources RestartPolicy Placement Networks LogDriver ForceUpdate PinnedImage", Runtime=public
+    ),
+    "swarm.TmpfsOptions": Fields("SizeBytes Mode Options"),
+    "swarm.Ulimit": Fields("Name Soft Hard"),
+    "swarm.UpdateConfig": Fields("Parallelism Delay FailureAction Monitor MaxFailureRatio Order"),
+    "swarm.VolumeOptions": Fields("NoCopy Labels DriverConfig Subpath"),
+    "swarm_views.AttachmentView": Fields("Network Addresses"),
+    "swarm_views.ClusterView": Fields(
+        "ID Version CreatedAt UpdatedAt TLSInfo RootRotationInProgress DefaultAddrPool SubnetSize DataPathPort",
+        Spec=SwarmSpec,
+    ),
+    "swarm_views.ContainerStatusView": Fields("ContainerID PID ExitCode"),
+    "swarm_views.DescriptionView": Fields("Hostname Platform Resources Engine TLSInfo"),
+    "swarm_views.EndpointView": Fields("VirtualIPs", Spec=EndpointSpec, Ports=list[PortConfig]),
+    "swarm_views.EngineView": Fields("EngineVersion Labels Plugins"),
+    "swarm_views.Iteration": Fields("Index"),
+    "swarm_views.JobStatusView": Fields("JobIteration LastExecution"),
+    "swarm_views.JoinTokensView": Fields("", Worker=text, Manager=text),
+    "swarm_views.ManagerStatusView": Fields("Leader Reachability Addr"),
+    "swarm_views.NetworkView": Fields(
+        "ID Version CreatedAt UpdatedAt", Spec=public, DriverState=public, IPAMOptions=public
+    ),
+    "swarm_views.NodeStatusView": Fields("State Addr", Message=message),
+    "swarm_views.NodeView": Fields("ID Version CreatedAt UpdatedAt Description Status ManagerStatus", Spec=NodeSpec),
+    "swarm_views.PinnedImageView": Fields("ID NodeID"),
+    "swarm_views.PlatformView": Fields("Architecture OS"),
+    "swarm_views.PluginView": Fields("Type Name"),
+    "swarm_views.PortStatusView": Fields("", Ports=list[PortConfig]),
+    "swarm_views.ResourcesView": Fields("NanoCPUs MemoryBytes GenericResources"),
+    "swarm_views.ScalingView": Fields("At Before After", Reason=message),
+    "swarm_views.ServiceStatusView": Fields("RunningTasks DesiredTasks CompletedTasks"),
+    "swarm_views.ServiceView": Fields(
+        "ID Version CreatedAt UpdatedAt Endpoint UpdateStatus ServiceStatus JobStatus Waiting NextRun LastScaling "
+        "PinnedImage",
+        Spec=ServiceSpec,
+        PreviousSpec=ServiceSpec,
+    ),
+    "swarm_views.SpecView": Fields("ID Version CreatedAt UpdatedAt", Spec=DependencySpec),
+    "swarm_views.SwarmView": Fields(
+        "ID Version CreatedAt UpdatedAt TLSInfo RootRotationInProgress DefaultAddrPool SubnetSize DataPathPort "
+        "JoinTokens",
+        Spec=SwarmSpec,
+    ),
+    "swarm_views.TLSInfoView": Fields("TrustRoot CertIssuerSubject CertIssuerPublicKey"),
+    "swarm_views.TaskStatusView": Fields("Timestamp State ContainerStatus PortStatus", Message=message, Err=message),
+    "swarm_views.TaskView": Fields(
+        "ID Version CreatedAt UpdatedAt Name ServiceID Slot NodeID Status DesiredState NetworksAttachments "
+        "JobIteration GenericResources Volumes",
+        Spec=TaskSpec,
+        Labels=labels,
+        Cure=message,
+    ),
+    "swarm_views.UpdateStatusView": Fields("State StartedAt CompletedAt", Message=message),
+    "swarm_views.Version": Fields("Index"),
+    "swarm_views.VirtualIPView": Fields("NetworkID Addr"),
+    "swarm_views.WaitingView": Fields("TaskID Slot NodeID State Since", Reason=message, Cure=message),
+    "system.AddressPool": Fields("Base Size"),
+    "system.Commit": Fields("ID Expected"),
+    "system.Component": Fields("Name Version Details"),
+    "system.Firewall": Fields("Driver"),
+    "system.IndexConfig": Fields("Name Secure Official", Mirrors=message),
+    "system.PlatformName": Fields("Name"),
+    "system.PluginNames": Fields("Volume Network Authorization Log"),
+    "system.RegistryConfig": Fields(
+        "InsecureRegistryCIDRs IndexConfigs AllowNondistributableArtifactsCIDRs "
+        "AllowNondistributableArtifactsHostnames",
+        Mirrors=message,
+    ),
+    "system.RemoteManager": Fields("NodeID Addr"),
+    "system.SwarmInfo": Fields(
+        "NodeID NodeAddr LocalNodeState ControlAvailable RemoteManagers Nodes Managers Cluster",
+        Error=message,
+        Warnings=message,
+    ),
+    "system.SystemInfo": Fields(
+        "ID Containers ContainersRunning ContainersPaused ContainersStopped Images Driver DriverStatus DockerRootDir "
+        "SystemStatus Plugins MemoryLimit SwapLimit KernelMemory KernelMemoryTCP PidsLimit CpuCfsPeriod CpuCfsQuota "
+        "CPUShares CPUSet IPv4Forwarding BridgeNfIptables BridgeNfIp6tables Debug NFd OomKillDisable NGoroutines "
+        "SystemTime ExecutionDriver LoggingDriver CgroupDriver CgroupVersion NEventsListener KernelVersion "
+        "OperatingSystem OSVersion OSType Architecture IndexServerAddress RegistryConfig InitSha1 InitPath NCPU "
+        "MemTotal NoProxy Name Labels ExperimentalBuild ServerVersion ShoalVersion ClusterStore ClusterAdvertise "
+        "SecurityOptions Runtimes DefaultRuntime Swarm LiveRestoreEnabled Isolation InitBinary ContainerdCommit "
+        "RuncCommit InitCommit ProductLicense DefaultAddressPools FirewallBackend CDISpecDirs GenericResources",
+        HttpProxy=proxy,
+        HttpsProxy=proxy,
+        Warnings=message,
+    ),
+    "system.VersionInfo": Fields(
+        "Version ApiVersion GitCommit GoVersion Os Arch KernelVersion BuildTime Experimental Platform Components "
+        "MinAPIVersion"
+    ),
+    "volume.Volume": Fields("Name Driver Mountpoint Labels Scope CreatedAt UsageData", Options=options, Status=hidden),
+    "volume.VolumeList": Fields("Volumes", Warnings=message),
+    "volume.VolumeUsage": Fields("RefCount Size"),
+    "volumeviews.BackupView": Fields(
+        "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked",
+        Error=message,
+        Warning=message,
+        CheckError=message,
+    ),
+    "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
+    "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=message),
+    "volumeviews.SwarmVolume": Fields("Name NodeID Node Driver Size Slots Backup Standby Transfer", Status=message),
+    "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=message),
+    "volumeviews.TransferView": Fields(
+        "ID Kind State Target Volumes Progress Source LostSince OldCopies", Message=message, Warning=message
+    ),
+}

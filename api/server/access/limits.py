@@ -1,0 +1,94 @@
+"""Bounds on what readers can take of the daemon: connections, memory for responses, and time of the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import types
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Final, TypeVar
+
+from api.server.access.identity import Identity
+
+T = TypeVar("T")
+
+CONNECTIONS_EACH: Final = 256
+"""`docker stats` opens one for each container."""
+CONNECTIONS_MAX: Final = 1024
+RESPONSES_EACH: Final = 4
+"""JSON documents that are being made or sent for one reader."""
+LOOP_SHARE: Final = 0.2
+"""Of the event loop's time, for all readers together."""
+BURST_S: Final = 2.0
+"""An idle reader saves up its share of this time."""
+REQUEST_S: Final = 0.0005
+"""What a request costs outside its handler."""
+
+
+class Account:
+    """Of one reader. It waits for its own excess, so it does not starve the other readers."""
+
+    def __init__(self, accounts: dict[tuple[str, str], Account]) -> None:
+        self.transports: set[asyncio.BaseTransport] = set()
+        self.responses = asyncio.Semaphore(RESPONSES_EACH)
+        self.ready_s = 0.0
+        self._accounts = accounts
+        self._turn = asyncio.Lock()
+
+    def charge(self, seconds: float) -> None:
+        now = time.monotonic()
+        sharing = 1 + sum(each.ready_s > now for each in self._accounts.values() if each is not self)
+        self.ready_s = max(self.ready_s, now - BURST_S) + seconds * sharing / LOOP_SHARE
+
+    async def wait(self) -> None:
+        """Until the reader is within its share."""
+        async with self._turn:
+            while (excess := self.ready_s - time.monotonic()) > 0:
+                await asyncio.sleep(excess)
+
+    @types.coroutine
+    def metered(self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
+        """Run `work`, and charge the CPU time of each of its steps. Between steps it waits if it `may_pause`."""
+        error: BaseException | None = None
+        while True:
+            began = time.thread_time()
+            try:
+                awaited = work.send(None) if error is None else work.throw(error)
+            except StopIteration as end:
+                return end.value  # type: ignore[no-any-return]
+            finally:
+                self.charge(time.thread_time() - began)
+            try:
+                error = None
+                yield awaited
+                if may_pause():
+                    yield from self.wait().__await__()
+            except BaseException as thrown:  # noqa: BLE001 - passed on to `work`
+                error = thrown
+
+
+class ReaderLimits:
+    """One per daemon."""
+
+    def __init__(self) -> None:
+        self._accounts: dict[tuple[str, str], Account] = {}
+
+    def account(self, who: Identity) -> Account:
+        key = who.via, who.user
+        if key not in self._accounts:
+            self._accounts[key] = Account(self._accounts)
+        return self._accounts[key]
+
+    def admit(self, who: Identity, transport: asyncio.BaseTransport) -> bool:
+        """Count a new connection, unless it is one too many."""
+        now = time.monotonic()
+        for key, each in list(self._accounts.items()):
+            each.transports = {other for other in each.transports if not other.is_closing()}
+            if not each.transports and each.ready_s < now - BURST_S:
+                del self._accounts[key]
+        account = self.account(who)
+        total = sum(len(each.transports) for each in self._accounts.values())
+        if len(account.transports) >= CONNECTIONS_EACH or total >= CONNECTIONS_MAX:
+            return False
+        account.transports.add(transport)
+        return True

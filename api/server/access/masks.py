@@ -1,0 +1,70 @@
+"""What readers get in place of a value that may be secret. Each function takes and returns plain JSON. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+HIDDEN: Final = "<hidden>"
+_BACKUP_COMMAND: Final = "shoal.backup.command"
+_URL_LOGIN = re.compile(r'(?<=://)[^/\s"]+(?=@)')
+_PASSWORD = re.compile(r'\b(pass(?:word|wd)?\d?|secret|token)=[^,\s"\\]+', re.IGNORECASE)
+
+
+def public(value: Any) -> Any:
+    """For a field without a type, all of whose content readers may see."""
+    return value
+
+
+def hidden(_value: Any) -> None:
+    """Readers get null."""
+
+
+def text(value: Any) -> Any:
+    """Shows only whether there is a value."""
+    return HIDDEN if value else value
+
+
+def variables(value: list[str]) -> list[str]:
+    """`NAME=VALUE`: the names."""
+    return [f"{each.partition('=')[0]}={HIDDEN}" if "=" in each else each for each in value]
+
+
+def options(value: dict[str, Any]) -> dict[str, str]:
+    """The keys. Options of volume and log drivers hold passwords and tokens."""
+    return dict.fromkeys(value, HIDDEN)
+
+
+def arguments(value: list[str] | str) -> list[str]:
+    """Compose files put the values of variables into command lines."""
+    return [HIDDEN] if value else []
+
+
+def command(value: list[str] | str) -> list[str] | str:
+    """The program without its arguments."""
+    words = (value if isinstance(value, str) else " ".join(value)).split(None, 1)
+    shown = [*variables(words[:1]), *arguments(words[1:])]
+    return " ".join(shown) if isinstance(value, str) else shown
+
+
+def action(value: str) -> str:
+    """An event's action, without the command of an exec."""
+    name, _, rest = value.partition(": ")
+    return f"{name}: {command(rest)}" if name.startswith("exec_") and rest else value
+
+
+def message(value: Any) -> Any:
+    """URLs and error messages, without logins and the passwords among mount options."""
+    if isinstance(value, list):
+        return [message(each) for each in value]
+    return _PASSWORD.sub(rf"\1={HIDDEN}", _URL_LOGIN.sub(HIDDEN, value))
+
+
+def proxy(value: str) -> str:
+    """A proxy's URL, which needs no scheme."""
+    return re.sub(r"^(\w+://)?.*@", rf"\1{HIDDEN}@", value)
+
+
+def labels(value: dict[str, str]) -> dict[str, str]:
+    """Tools such as Traefik need labels unchanged. Only one of Shoal's own can hold a password."""
+    return value | {_BACKUP_COMMAND: str(command(value[_BACKUP_COMMAND]))} if _BACKUP_COMMAND in value else value

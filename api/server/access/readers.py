@@ -1,0 +1,75 @@
+"""Serves a request of a client that is no administrator."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any, Final
+
+from aiohttp import web
+
+from api.errors import Forbidden, Internal, InvalidArgument
+from api.server.access import masks
+from api.server.access.identity import Identity, Role
+from api.server.access.limits import Account
+from api.server.access.redact import redacted
+from api.server.access.routes import READERS, Json, JsonLines
+from api.server.http import Route, flag
+from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
+
+SEND_S: Final = 30.0
+"""A reader that takes longer to receive a document loses its connection."""
+Work = Callable[[], Coroutine[Any, Any, web.StreamResponse]]
+
+
+async def serve(request: web.Request, route: Route, who: Identity, account: Account, work: Work) -> web.StreamResponse:
+    """`work` responds as to an administrator. Raises Forbidden."""
+    if who.role is not Role.READER:
+        raise Forbidden("access denied: the client certificate names an unknown role; the only role is shoal:reader")
+    rule = READERS.get(f"{route.method} {route.path}")
+    if rule is None:
+        raise Forbidden(f"access denied: the reader role does not allow {request.method} {request.path[:200]}")
+    if request.can_read_body:
+        raise InvalidArgument("this request takes no body")
+    if not isinstance(rule, Json):
+        if isinstance(rule, JsonLines):
+            redact: Callable[[bytes], bytes] = partial(redacted, rule.kind)
+            request[REDACT] = redact
+        return await account.metered(work(), lambda: STREAMING in request or HIJACKED in request)
+    request[WHOLE] = True
+    async with account.responses:
+        await account.wait()
+        began = time.monotonic()
+        try:
+            response = await account.metered(_document(rule, work), lambda: False)
+        finally:
+            if flag(request, "size"):  # threads walk the file systems
+                account.charge(time.monotonic() - began)
+        await _send(request, response)
+    return response
+
+
+async def _document(rule: Json, work: Callable[[], Awaitable[web.StreamResponse]]) -> web.Response:
+    response = await work()
+    if not isinstance(response, web.Response) or not isinstance(response.body, bytes | None):
+        raise Internal("the response cannot be filtered for a reader")
+    if response.body and response.status < 300:
+        response.body = redacted(rule.kind, response.body) + b"\n"
+    elif response.body:
+        response.body = masks.message(response.body.decode(errors="replace")).encode()
+    return response
+
+
+async def _send(request: web.Request, response: web.Response) -> None:
+    """While it counts among the reader's responses: unread ones would pile up in memory."""
+    response.headers.update(request[HEADERS])
+    try:
+        async with asyncio.timeout(SEND_S):
+            await response.prepare(request)
+            await response.write_eof()
+    except TimeoutError:
+        if request.transport is not None:
+            request.transport.abort()
+        raise

@@ -1,0 +1,104 @@
+"""Reduces a JSON response to what `fields.py` shows to readers. Pure.
+
+It works on the encoded response, so it covers every API version, and responses of other nodes. A key that the table
+does not name is dropped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from functools import cache
+from inspect import isfunction
+from typing import Any
+
+import msgspec
+from msgspec import inspect
+
+from api.server.access import masks
+from api.server.access.fields import FIELDS, Fields
+
+Mask = Callable[[Any], Any]
+_UNTYPED = (inspect.AnyType, inspect.RawType, inspect.CustomType)
+_SEQUENCES = (inspect.ListType, inspect.VarTupleType, inspect.SetType, inspect.FrozenSetType)
+
+
+def redacted(kind: Hashable, body: bytes) -> bytes:
+    """`body`: JSON of the type `kind`."""
+    return msgspec.json.encode(_mask_of(kind)(msgspec.json.decode(body)))
+
+
+def name_of(struct: type) -> str:
+    """Its key in `FIELDS`."""
+    return f"{struct.__module__.rpartition('.')[2]}.{struct.__name__}"
+
+
+@cache
+def _mask_of(kind: Hashable) -> Mask:
+    return _mask(inspect.type_info(kind))
+
+
+def _mask(kind: inspect.Type) -> Mask:
+    if isinstance(kind, inspect.StructType):
+        return _struct_mask(kind)
+    if isinstance(kind, _UNTYPED):
+        return masks.hidden
+    inner = [mask for each in _parts(kind) if (mask := _mask(each)) is not masks.public]
+    if not inner:
+        return masks.public
+    if len(inner) > 1:
+        return masks.hidden  # the JSON does not say which of the types it has
+    (mask,) = inner
+    if isinstance(kind, _SEQUENCES):
+        return lambda value: [mask(each) for each in value] if isinstance(value, list) else None
+    if isinstance(kind, inspect.DictType):
+        return lambda value: {key: mask(each) for key, each in value.items()} if isinstance(value, dict) else None
+    return mask
+
+
+def _struct_mask(kind: inspect.StructType) -> Mask:
+    fields = FIELDS.get(name_of(kind.cls), Fields(""))
+    known = {each.encode_name: _mask(each.type) for each in kind.fields if each.encode_name in fields.shown}
+    known |= {name: rule if isfunction(rule) else _mask_of(rule) for name, rule in fields.special.items()}
+
+    def mask(value: Any) -> Any:
+        if not isinstance(value, dict):
+            return None
+        return {key: None if each is None else known[key](each) for key, each in value.items() if key in known}
+
+    return mask
+
+
+def _parts(kind: inspect.Type) -> tuple[inspect.Type, ...]:
+    match kind:
+        case inspect.Metadata():
+            return (kind.type,)
+        case inspect.UnionType():
+            return kind.types
+        case inspect.TupleType():
+            return kind.item_types
+        case inspect.DictType():
+            return (kind.value_type,)
+    return (kind.item_type,) if isinstance(kind, _SEQUENCES) else ()
+
+
+def unclassified(kind: Hashable) -> Iterator[str]:
+    """The fields below `kind` that readers lose because the table does not decide on them, as `module.Struct.Key`."""
+    return _unclassified(inspect.type_info(kind), "")
+
+
+def _unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
+    if isinstance(kind, _UNTYPED):
+        yield f"{where} (it has no type)"
+    elif isinstance(kind, inspect.StructType):
+        name = name_of(kind.cls)
+        fields = FIELDS.get(name, Fields(""))
+        for field in kind.fields:
+            if field.encode_name in fields.shown:
+                yield from _unclassified(field.type, f"{name}.{field.encode_name}")
+            elif field.encode_name not in fields.special:
+                yield f"{name}.{field.encode_name}"
+        for rule in fields.special.values():
+            if not isfunction(rule):
+                yield from unclassified(rule)
+    for each in _parts(kind):
+        yield from _unclassified(each, where)

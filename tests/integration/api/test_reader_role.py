@@ -1,0 +1,286 @@
+"""What docs/SECURITY.md says about readers, with a secret value planted wherever users put one."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.server.access.routes import ADMINS, AUDITED, READERS, Json
+from api.wire import versions
+from lab.paths import base_environment, newer, tool
+from lab.wait import until
+from tests.integration.api.test_tls import PORT, Remote
+from tests.integration.daemon.test_prometheus import ASK, PROMETHEUS, Prometheus
+from tests.integration.shoald import NEWEST, Api, running
+from tests.site.packages import copy_conda_program
+from tests.unit.authority import Authority
+
+pytestmark = pytest.mark.root
+PLANTED = "planted-9f2c41"
+GROUP = 64123
+VERSIONS = ["", *(f"1.{minor}" for minor in range(versions.OLDEST[1], versions.NEWEST[1] + 1))]
+SLEEP = ["sh", "-c", f"echo started; sleep 1000 # {PLANTED}"]
+LOG_OPTIONS = {"env": "PASSWORD"}
+
+
+class Site:
+    def __init__(self, admin: Api, certificates: Path) -> None:
+        self.admin = admin.at(NEWEST)
+        self.sockets = admin.path.parent / "run/reader"
+        self.reader = Api(self.sockets / "shoal.sock", admin.pid, NEWEST)
+        self.certificates = certificates
+        self.secrets = [PLANTED, base64.b64encode(PLANTED.encode()).decode().rstrip("=")]
+        self.task = ""
+
+    def docker(self, *words: str, gid: int = GROUP) -> subprocess.CompletedProcess[str]:
+        """As a user who is not root, and who may be unable to read the checkout."""
+        with open(newer("docker"), "rb") as program:
+            return subprocess.run(
+                [f"/proc/self/fd/{program.fileno()}", "-H", f"unix://{self.reader.path}", *words],
+                pass_fds=[program.fileno()],
+                user=65534,
+                group=gid,
+                extra_groups=[],
+                env={"HOME": "/nonexistent"},
+                cwd="/",
+                capture_output=True,
+                text=True,
+                timeout=60,
+            )
+
+    def leaks(self, text: str) -> list[str]:
+        return [text[max(0, text.index(each) - 100) :][:200] for each in self.secrets if each in text]
+
+
+def plant(site: Site) -> None:
+    api, data, env = site.admin, base64.b64encode(PLANTED.encode()).decode(), [f"PASSWORD={PLANTED}"]
+    api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+    swarm = api.ok("GET", "/swarm")
+    locked = swarm["Spec"] | {"EncryptionConfig": {"AutoLockManagers": True}}
+    api.ok("POST", "/swarm/update", locked, version=swarm["Version"]["Index"])
+    site.secrets += [*api.ok("GET", "/swarm")["JoinTokens"].values(), api.ok("GET", "/swarm/unlockkey")["UnlockKey"]]
+    assert all(site.secrets)
+    api.ok("POST", "/secrets/create", {"Name": "it", "Data": data})
+    api.ok("POST", "/configs/create", {"Name": "it", "Data": data})
+    api.ok("POST", "/networks/create", {"Name": "it", "Driver": "overlay"})
+    cifs = {"type": "cifs", "device": "//127.0.0.1/share", "o": f"username=ann,password={PLANTED}"}
+    api.ok("POST", "/volumes/create", {"Name": "it", "DriverOpts": cifs})
+    check = {"Test": ["CMD-SHELL", f"echo {PLANTED}"], "Interval": 200_000_000}
+    logs = {"Type": "json-file", "Config": LOG_OPTIONS}
+    api.run("it", *SLEEP, Env=env, Healthcheck=check, host={"LogConfig": logs})
+    splunk = {"Type": "splunk", "Config": {"splunk-token": PLANTED, "splunk-url": "http://127.0.0.1:1"}}
+    api.create("unstarted", Entrypoint=["sh", "-c", PLANTED], host={"LogConfig": splunk})
+    assert api("POST", f"/containers/{api.create('failed', host={'Binds': ['it:/data']})}/start").status >= 400
+    api.exec("it", "echo", PLANTED, Env=env)
+    api.ok("POST", "/commit", container="it", repo="it", pause=0, changes=f"ONBUILD ENV A={PLANTED}")
+    container = {"Image": "busybox", "Command": SLEEP[:1], "Args": SLEEP[1:], "Env": env, "Healthcheck": check}
+    labels = {"com.docker.stack.namespace": "it", "traefik.http.services.it.loadbalancer.server.port": "80"}
+    task = {
+        "ContainerSpec": container | {"StopGracePeriod": 1},
+        "LogDriver": {"Name": "json-file", "Options": LOG_OPTIONS},
+        "Networks": [{"Target": "it"}],
+    }
+    spec = {"Name": "it", "Labels": labels, "TaskTemplate": task, "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}
+    api.ok("POST", "/swarm/stacks/it/lock", {"Token": "t", "Holder": "ann"})
+    api.ok("POST", "/swarm/stacks/it/revisions", {"Token": "t", "Services": [spec]})
+    api.ok("POST", "/services/create", spec)
+    mount = {"Type": "volume", "Source": "other", "Target": "/data"}
+    plain = {"Type": "volume", "Source": "plain", "Target": "/plain"}
+    mount_options = {"VolumeOptions": {"DriverConfig": {"Name": "local", "Options": cifs}}}
+    backup = {"": "@daily", ".secret": "it", ".command": f"dump -p{PLANTED}"}
+    backup[".repository"] = str(site.certificates / "backups")
+    idle = {
+        "Name": "idle",
+        "Labels": {f"shoal.backup{name}": value for name, value in backup.items()} | {"shoal.volumes": "stay"},
+        "TaskTemplate": {"ContainerSpec": container | {"Mounts": [mount | mount_options, plain]}},
+        "Mode": {"Replicated": {"Replicas": 0}},
+    }
+    api.ok("POST", "/services/create", idle)
+    api.ok("POST", "/services/idle/update", idle, version=api.ok("GET", "/services/idle")["Version"]["Index"])
+    tasks = until(
+        lambda: [each for each in api.ok("GET", "/tasks") if each["Status"]["State"] == "running"] or None,
+        timeout_s=60,
+        what="the task",
+    )
+    site.task = tasks[0]["ID"]
+    until(lambda: api.inspect("it")["State"]["Health"]["Log"] or None, timeout_s=60, what="a health check")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    directory, authority = tmp_path_factory.mktemp("reader"), Authority.make()
+    authority.issue("localhost", directory / "server.pem", directory / "server.key")
+    authority.write(directory / "ca.pem")
+    for name, unit in {"ann": "shoal:reader", "bob": "reader", "eve": "shoal:deploy"}.items():
+        (directory / name).mkdir()
+        authority.write(directory / name / "ca.pem")
+        authority.issue(name, directory / name / "client.pem", directory / name / "client.key", unit)
+    tls = [f"--tlscacert={directory}/ca.pem", f"--tlscert={directory}/server.pem", f"--tlskey={directory}/server.key"]
+    proxy = [f"--https-proxy=http://ann:{PLANTED}@127.0.0.1:1", "--no-proxy=*"]
+    with running("-H", f"tcp://localhost:{PORT}", "--tlsverify", *tls, *proxy, f"--reader-group={GROUP}") as api:
+        found = Site(api, directory)
+        plant(found)
+        yield found
+
+
+def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
+    """At least one for each route of readers."""
+    node = site.admin.ok("GET", "/info")["Swarm"]["NodeID"]
+    query = {"all": 1, "stdout": 1, "details": 1, "stream": 0, "one-shot": 1, "specs": 1, "status": 1, "services": "it"}
+    names = {"tasks": [site.task], "nodes": [node], "services": ["it", "idle"]}
+    for route in READERS:
+        path = route.removeprefix("GET ")
+        if path == "/events":
+            yield route, path, {"since": 1, "until": int(time.time())}
+        elif route == "GET /containers/{name}/json":
+            task = site.admin.ok("GET", f"/tasks/{site.task}")["Status"]["ContainerStatus"]["ContainerID"]
+            yield from ((route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", task))
+        elif "transfers" not in path:
+            for name in names.get(path.split("/")[1], ["it"]) if "{" in path else [""]:
+                yield route, re.sub(r"\{.*\}", name, path), query
+
+
+def keys(value: Any, path: str = "") -> set[str]:
+    if isinstance(value, dict):
+        return {found for key, each in value.items() for found in (f"{path}.{key}", *keys(each, f"{path}.{key}"))}
+    return {found for each in value for found in keys(each, path)} if isinstance(value, list) else set()
+
+
+def test_no_response_has_a_planted_value_or_loses_a_field_at_any_api_version(site: Site) -> None:
+    planted_in = set()
+    for route, path, query in list(requests(site)):
+        for version in VERSIONS if "/stats" not in path else [NEWEST]:  # older versions wait for a second sample
+            shown, whole = (api.at(version)("GET", path, **query) for api in (site.reader, site.admin))
+            assert (shown.status, whole.status) == (200, 200), (version, path, shown.body)
+            assert site.leaks(shown.body.decode(errors="replace")) == [], (version, path)
+            if site.leaks(whole.body.decode(errors="replace")):
+                planted_in.add(path.split("/")[1])
+            if isinstance(READERS[route], Json):
+                lost = keys(whole.value) - keys(shown.value)
+                assert not lost, f"{version} {path}: classify these in api/server/access/fields.py: {sorted(lost)}"
+    assert planted_in == {"configs", "containers", "events", "images", "info", "services", "swarm", "tasks", "volumes"}
+
+
+def test_every_other_route_is_denied(site: Site) -> None:
+    before = site.admin.ok("GET", "/services"), site.admin.inspect("it")["State"]["StartedAt"]
+    for route in sorted({*ADMINS, *AUDITED}):
+        method, pattern = route.split()
+        path = re.sub(r"\{[^}]*\}", "it", re.sub(r"\{what:(\w+)[^}]*\}", r"\1", pattern))
+        for version in ("", "1.24", NEWEST):
+            assert site.reader.at(version)(method, path).status == 403, route
+    assert (site.admin.ok("GET", "/services"), site.admin.inspect("it")["State"]["StartedAt"]) == before
+
+
+def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
+    expected = {
+        "ps": "sh <hidden>",
+        "inspect it --type container": "PASSWORD=<hidden>",
+        "logs it": "started",
+        "stats --no-stream it": "MiB",
+        "images": "busybox",
+        "info": "Is Manager: true",
+        "node ls": "Leader",
+        "stack services it": "1/1",
+        "service ps it": "Running",
+        "service inspect --pretty it": "PASSWORD=<hidden>",
+        "service logs it": "started",
+        "config inspect --pretty it": "it",
+        "swarm join-token -q manager": "<hidden>",
+    }
+    for command, text in expected.items():
+        done = site.docker(*command.split())
+        assert (done.returncode, site.leaks(done.stdout)) == (0, []), (command, done.stderr)
+        assert text in done.stdout, (command, done.stdout)
+    for command in ("exec it env", "cp it:/etc/passwd -", "service scale it=0", "run busybox true", "top it e"):
+        done = site.docker(*command.split())
+        assert (done.returncode != 0, "the reader role does not allow" in done.stderr) == (True, True), done
+    assert "permission denied" in site.docker("ps", gid=65534).stderr
+
+
+def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
+    for command in ("status", "status it", "logs it", "history it", "http status", "volume ls"):
+        words = [sys.executable, "-m", "cli", "-H", f"unix://{site.reader.path}", *command.split()]
+        done = subprocess.run(words, capture_output=True, text=True, env=base_environment(), timeout=60)
+        assert (done.stderr, site.leaks(done.stdout)) == ("", []), command
+    wide = Api(site.sockets / "swarm.sock", version=NEWEST)
+    listed = wide.ok("GET", "/containers/json")
+    assert all("shoal.node" in each["Labels"] for each in listed)
+    assert (site.leaks(json.dumps(listed)), wide("POST", "/containers/it/kill").status) == ([], 403)
+
+
+def test_a_container_that_mounts_the_directory_is_a_reader(site: Site) -> None:
+    host = {"Binds": [f"{site.sockets}:/run/shoal:ro", f"{newer('docker')}:/docker:ro", "/lib:/lib:ro"]}
+    host["Binds"] += ["/lib64:/lib64:ro"] if Path("/lib64").exists() else []
+    script = "/docker node ls; /docker kill it"
+    output = site.admin.output("sh", "-c", script, host=host, Env=["DOCKER_HOST=unix:///run/shoal/shoal.sock"])
+    assert ("Leader" in output, "the reader role does not allow" in output) == (True, True), output
+
+
+def test_a_certificate_gives_the_role(site: Site) -> None:
+    reader, admin, unknown = (Remote(site.admin, site.certificates / name) for name in ("ann", "bob", "eve"))
+    assert b"PASSWORD=<hidden>" in reader.run("service", "inspect", "--pretty", "it").stdout
+    assert b"the reader role does not allow" in reader.run("volume", "create", "new").stderr
+    assert PLANTED.encode() in admin.run("service", "inspect", "--pretty", "it").stdout
+    assert b"unknown role" in unknown.run("ps").stderr
+
+
+def test_prometheus_discovers_tasks_services_nodes_and_containers(site: Site, tmp_path: Path) -> None:
+    host = {"host": f"unix://{site.reader.path}", "refresh_interval": "1s"}
+    discovery = {role: {"dockerswarm_sd_configs": [host | {"role": role}]} for role in ("tasks", "services", "nodes")}
+    discovery["containers"] = {"docker_sd_configs": [host]}
+    drop = [{"action": "drop", "regex": ".*", "source_labels": ["job"]}]  # nothing is scraped
+    jobs = [{"job_name": name, "relabel_configs": drop, **how} for name, how in discovery.items()]
+    (tmp_path / "config.yml").write_text(json.dumps({"scrape_configs": jobs}))
+    command = [
+        *("nsenter", "-t", str(site.admin.pid), "-n", str(tool("prometheus")), f"--web.listen-address={PROMETHEUS}"),
+        *(f"--config.file={tmp_path}/config.yml", f"--storage.tsdb.path={tmp_path}/data"),
+    ]
+
+    def discovered() -> list[dict[str, str]] | None:
+        try:
+            found = [each["discoveredLabels"] for each in Prometheus(site.admin).get("targets")["droppedTargets"]]
+        except subprocess.CalledProcessError:
+            return None
+        return found if {each["job"] for each in found} == set(discovery) else None
+
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+        try:
+            targets = until(discovered, timeout_s=60, what="targets of all four jobs")
+        finally:
+            process.terminate()
+    assert site.task in {each.get("__meta_dockerswarm_task_id") for each in targets}
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(shutil.which("micromamba") is None, reason="needs micromamba to fetch Traefik")
+def test_traefik_finds_a_service_and_follows_its_changes(site: Site, tmp_path: Path) -> None:
+    copy_conda_program("traefik", tmp_path / "downloads", tmp_path / "traefik")
+    enter = ["nsenter", "-t", str(site.admin.pid), "-n"]
+    flags = [f"--providers.swarm.endpoint=unix://{site.reader.path}", "--providers.swarm.refreshSeconds=1s"]
+    flags += ["--entrypoints.web.address=127.0.0.1:8000"]
+    flags += ["--api.insecure", "--entrypoints.traefik.address=127.0.0.1:8080", "--global.checkNewVersion=false"]
+
+    def servers() -> set[str]:
+        ask = [*enter, sys.executable, "-I", "-c", ASK, "http://127.0.0.1:8080/api/http/services/it@swarm"]
+        done = subprocess.run(ask, capture_output=True, env={"no_proxy": "*"}, check=False)
+        return set(json.loads(done.stdout).get("serverStatus", ())) if done.returncode == 0 else set()
+
+    with subprocess.Popen([*enter, str(tmp_path / "traefik"), *flags], env=base_environment()) as process:
+        try:
+            until(lambda: len(servers()) == 1 or None, timeout_s=60, what="one server")
+            service = site.admin.ok("GET", "/services/it")
+            spec = service["Spec"] | {"Mode": {"Replicated": {"Replicas": 2}}}
+            site.admin.ok("POST", "/services/it/update", spec, version=service["Version"]["Index"])
+            until(lambda: len(servers()) == 2 or None, timeout_s=60, what="two servers")
+        finally:
+            process.terminate()

@@ -1,0 +1,86 @@
+"""Nothing reaches readers, or bypasses the audit log, because nobody has thought about it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.server.access import masks
+from api.server.access.redact import redacted, unclassified
+from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
+from api.types.base import Api
+from api.types.swarm_views import ServiceView
+from daemon.config.settings import Config
+from daemon.daemon import Daemon
+
+ROUTES = """
+Add each of these routes, as written here, to one table in api/server/access/routes.py:
+  READERS  it changes nothing, and readers may use it. The value says what it returns: Json(Type) for `reply`,
+           JsonLines(Type) for a stream written with `to_json`, Unfiltered() only for logs and counters
+  ADMINS   it changes nothing, but shows files, variables, tokens or other secret values. If in doubt, choose this
+  AUDITED  it changes, executes or copies something. The value is the audit log's action, such as "service.update"
+Routes:
+"""
+FIELDS = """
+Readers can request these fields. Add each to FIELDS in api/server/access/fields.py, under "module.Struct":
+  "module.Struct": Fields("Key Other")        it cannot hold a secret value: append its JSON key to the string
+  "module.Struct": Fields("...", Key=message) it can: choose a function of masks.py (message for errors and URLs,
+                                              text, variables, options, command, hidden)
+  "module.Struct": Fields("...", Key=Type)    it has no type (Any): name the struct that it holds, or `public`
+Fields:
+"""
+
+
+async def test_every_route_is_in_exactly_one_table(tmp_path: Path) -> None:
+    config = Config(data_root=tmp_path / "data", exec_root=tmp_path / "run")
+    served = {f"{route.method} {route.path}" for route in Daemon(config, lambda: config).routes}
+    listed = [*READERS, *ADMINS, *AUDITED]
+    if missing := served - set(listed):
+        pytest.fail(ROUTES + "\n".join(f'  "{each}"' for each in sorted(missing)), pytrace=False)
+    assert set(listed) - served == set(), "remove these from api/server/access/routes.py: the daemon has no such route"
+    assert len(listed) == len(set(listed)), "a route is in two tables of api/server/access/routes.py"
+    assert all(each.startswith("GET ") for each in READERS)
+
+
+def test_every_field_that_readers_can_request_is_classified() -> None:
+    """The structs have the fields of all API versions."""
+    kinds = [rule.kind for rule in READERS.values() if not isinstance(rule, Unfiltered)]
+    if missing := {field for kind in kinds for field in unclassified(kind)}:
+        pytest.fail(FIELDS + "\n".join(f"  {each}" for each in sorted(missing)), pytrace=False)
+
+
+class Unlisted(Api):
+    password: str
+
+
+def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
+    assert list(unclassified(list[Unlisted])) == ["test_access_tables.Unlisted.Password"]
+    assert redacted(list[Unlisted], b'[{"Password": "x"}]') == b"[{}]"
+    sent = {"ID": "a", "New": "x", "Spec": {"Name": "web", "TaskTemplate": {"New": "x"}, "Mode": "x"}}
+    assert json.loads(redacted(ServiceView, json.dumps(sent).encode())) == {
+        "ID": "a",
+        "Spec": {"Name": "web", "TaskTemplate": {}, "Mode": None},
+    }
+
+
+@pytest.mark.parametrize(
+    ("mask", "value", "shown"),
+    [
+        (masks.variables, ["A=b=c", "EMPTY=", "UNSET"], ["A=<hidden>", "EMPTY=<hidden>", "UNSET"]),
+        (masks.command, ["redis-server", "--requirepass", "x"], ["redis-server", "<hidden>"]),
+        (masks.command, ["redis-server --requirepass x"], ["redis-server", "<hidden>"]),
+        (masks.command, "PGPASSWORD=x pg_dump", "PGPASSWORD=<hidden> <hidden>"),
+        (masks.command, [], []),
+        (masks.action, "exec_start: mysql -px", "exec_start: mysql <hidden>"),
+        (masks.action, "health_status: healthy", "health_status: healthy"),
+        (masks.message, "rest:https://ann:p@ss@host/a@b", "rest:https://<hidden>@host/a@b"),
+        (masks.message, '{"message":"data: user=a,password=x"}', '{"message":"data: user=a,password=<hidden>"}'),
+        (masks.proxy, "ann:x/y@proxy:3128", "<hidden>@proxy:3128"),
+        (masks.proxy, "http://ann:x@proxy", "http://<hidden>@proxy"),
+    ],
+)
+def test_masks(mask: Any, value: Any, shown: Any) -> None:
+    assert mask(value) == shown
