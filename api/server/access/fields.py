@@ -45,6 +45,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Entrypoint=command,
         OnBuild=hidden,
         ArgsEscaped=public,
+        PublishService=public,
         Labels=labels,
     ),
     "container.ContainerInspect": Fields(

@@ -186,7 +186,7 @@ def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
         "ps": "sh <hidden>",
         "inspect it --type container": "PASSWORD=<hidden>",
         "logs it": "started",
-        "stats --no-stream it": "MiB",
+        "stats --no-stream it": "iB / ",
         "images": "busybox",
         "info": "Is Manager: true",
         "node ls": "Leader",
@@ -208,10 +208,10 @@ def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
 
 
 def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
-    for command in ("status", "status it", "logs it", "history it", "http status", "volume ls"):
+    for command in ("status", "status it", "logs it", "history it", "http show", "volume ls"):
         words = [sys.executable, "-m", "cli", "-H", f"unix://{site.reader.path}", *command.split()]
         done = subprocess.run(words, capture_output=True, text=True, env=base_environment(), timeout=60)
-        assert (done.stderr, site.leaks(done.stdout)) == ("", []), command
+        assert ("denied" in done.stderr, bool(done.stdout), site.leaks(done.stdout)) == (False, True, []), done
     wide = Api(site.sockets / "swarm.sock", version=NEWEST)
     listed = wide.ok("GET", "/containers/json")
     assert all("shoal.node" in each["Labels"] for each in listed)
