@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from contextlib import asynccontextmanager
 from typing import Any, Final, TypeVar
 
 from api.server.access.identity import Identity
@@ -17,6 +18,8 @@ CONNECTIONS_EACH: Final = 256
 CONNECTIONS_MAX: Final = 1024
 RESPONSES_EACH: Final = 4
 """JSON documents that are being made or sent for one reader."""
+SEARCHES_MAX: Final = 2
+"""For all readers together; each has one at a time."""
 LOOP_SHARE: Final = 0.2
 """Of the event loop's time, for all readers together."""
 BURST_S: Final = 2.0
@@ -28,12 +31,19 @@ REQUEST_S: Final = 0.0005
 class Account:
     """Of one reader. It waits for its own excess, so it does not starve the other readers."""
 
-    def __init__(self, accounts: dict[tuple[str, str], Account]) -> None:
+    def __init__(self, accounts: dict[tuple[str, str], Account], searches: asyncio.Semaphore) -> None:
         self.transports: set[asyncio.BaseTransport] = set()
         self.responses = asyncio.Semaphore(RESPONSES_EACH)
         self.ready_s = 0.0
         self._accounts = accounts
         self._turn = asyncio.Lock()
+        self._own_search = asyncio.Lock()
+        self._searches = searches
+
+    @asynccontextmanager
+    async def search(self) -> AsyncIterator[None]:
+        async with self._own_search, self._searches:
+            yield
 
     def charge(self, seconds: float) -> None:
         now = time.monotonic()
@@ -72,11 +82,12 @@ class ReaderLimits:
 
     def __init__(self) -> None:
         self._accounts: dict[tuple[str, str], Account] = {}
+        self._searches = asyncio.Semaphore(SEARCHES_MAX)
 
     def account(self, who: Identity) -> Account:
         key = who.via, who.user
         if key not in self._accounts:
-            self._accounts[key] = Account(self._accounts)
+            self._accounts[key] = Account(self._accounts, self._searches)
         return self._accounts[key]
 
     def admit(self, who: Identity, transport: asyncio.BaseTransport) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +16,7 @@ from api.server.access import masks
 from api.server.access.identity import Identity, Role
 from api.server.access.limits import Account
 from api.server.access.redact import redacted
-from api.server.access.routes import READERS, Json, JsonLines
+from api.server.access.routes import READERS, Json, JsonLines, Unfiltered
 from api.server.http import Route, flag
 from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
 
@@ -37,7 +38,8 @@ async def serve(request: web.Request, route: Route, who: Identity, account: Acco
         if isinstance(rule, JsonLines):
             redact: Callable[[bytes], bytes] = partial(redacted, rule.kind)
             request[REDACT] = redact
-        return await account.metered(work(), lambda: STREAMING in request or HIJACKED in request)
+        async with account.search() if isinstance(rule, Unfiltered) and rule.searches else nullcontext():
+            return await account.metered(work(), lambda: STREAMING in request or HIJACKED in request)
     request[WHOLE] = True
     async with account.responses:
         await account.wait()

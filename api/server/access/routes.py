@@ -34,6 +34,9 @@ class JsonLines(NamedTuple):
 class Unfiltered(NamedTuple):
     """Readers get all of it: logs and counters."""
 
+    searches: bool = False
+    """It starts processes on the nodes, so readers take turns."""
+
 
 Readable = Json | JsonLines | Unfiltered
 
@@ -62,6 +65,7 @@ READERS: Final[dict[str, Readable]] = {
     "GET /swarm/http": Json(HttpReport),
     "GET /swarm/http/logs": Unfiltered(),
     "GET /swarm/logs": Unfiltered(),
+    "GET /swarm/logs/search": Unfiltered(searches=True),
     "GET /swarm/stacks/{name}/revisions": Json(StackHistory),
     "GET /swarm/status": Json(list[ServiceReport]),
     "GET /swarm/troubles": Json(list[Problem]),

@@ -28,12 +28,13 @@ def burn(seconds: float) -> None:
 class Server:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.documents = 0
+        self.documents = self.streams = self.streams_max = 0
         self.writers: list[asyncio.StreamWriter] = []
         routes = [
             Route("GET", "/version", self.slow),
             Route("GET", "/info", self.large),
             Route("GET", "/swarm/logs", self.stream),
+            Route("GET", "/swarm/logs/search", self.stream),
             Route("GET", "/nodes", self.stream),
             Route("GET", "/unlisted", self.slow),
         ]
@@ -49,10 +50,13 @@ class Server:
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
         response = await raw_stream(request, "text/plain")
+        self.streams += 1
+        self.streams_max = max(self.streams_max, self.streams)
         for _ in range(10):
             burn(0.02)
             await response.write(b"line\n")
             await asyncio.sleep(0)
+        self.streams -= 1
         return response
 
     async def connect(self, role: Role = Role.READER) -> Client:
@@ -129,3 +133,8 @@ async def test_a_client_that_does_not_read_is_disconnected(server: Server, monke
         await (await server.send("/info")).readline()
     async with asyncio.timeout(30):
         assert b" 200 " in await server.get("/version")
+
+
+async def test_a_reader_has_one_search_at_a_time(server: Server) -> None:
+    responses = await asyncio.gather(server.get("/swarm/logs/search"), server.get("/swarm/logs/search"))
+    assert ([each.count(b"line") for each in responses], server.streams_max) == ([10, 10], 1)
