@@ -100,8 +100,12 @@ def with_leader_problems(usages: Mapping[str, NodeUsage], node_id: str) -> dict[
         return dict(usages)
     own = usages.get(node_id, NodeUsage())
     found = [BackgroundProblem(message=each.message, object_id=each.object_id) for each in loops]
-    others = [each for each in own.background if f" {PREFIX}" not in each.message]
-    return {**usages, node_id: replace(own, background=found + others)}
+    return {**usages, node_id: replace(own, background=found + without_leader_problems(own).background)}
+
+
+def without_leader_problems(usage: NodeUsage) -> NodeUsage:
+    others = [each for each in usage.background if not each.object_id and f" {PREFIX}" not in each.message]
+    return replace(usage, background=others)
 
 
 def _makes_no_progress(problem: Problem) -> bool:

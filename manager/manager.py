@@ -73,6 +73,7 @@ from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
 from manager.overview.nodehealth import NodeHealth
+from manager.overview.problemlist import PROBLEM_TIMES, ProblemList
 from manager.overview.problems import Split
 from manager.overview.watch import OverviewWatch
 from manager.scheduler.loop import Scheduler
@@ -170,6 +171,11 @@ class Manager:
         """Raises Unavailable until `run` has come so far."""
         return self._running().node_health
 
+    @property
+    def problem_list(self) -> ProblemList:
+        """Raises Unavailable until `run` has come so far."""
+        return self._running().problem_list
+
     async def execute(self, operation: ops.Operation) -> Any:
         """Run an operation on the leader. Raises its error, or Unavailable."""
         return await self._running().link.execute(operation)
@@ -182,7 +188,7 @@ class Manager:
     def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
         parts = self._running()
-        return parts.overview_watch.problems(self._usages(parts.dispatcher))
+        return parts.problem_list.problems(self._usages(parts.dispatcher))
 
     def counts(self) -> tuple[int, int]:
         """(nodes, managers) as known here, for `docker info`; no barrier."""
@@ -349,7 +355,16 @@ class Manager:
         )
         volumes = VolumeController(self.store, dispatcher.notify)
         dispatcher.volume_orders = volumes.orders
+        node_health = NodeHealth(self.store, link.execute)
+        problem_list = ProblemList(
+            self.store,
+            lambda: raft.status().leader_id,
+            node_health,
+            self._split,
+            self._config.state_dir / PROBLEM_TIMES,
+        )
         ours: ops.Handlers = {
+            ops.GetProblemTimes: problem_list.get_times,
             **volumes.handlers(),
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: partial(self._get_usage, dispatcher),
@@ -358,8 +373,7 @@ class Manager:
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
-        node_health = NodeHealth(self.store, link.execute)
-        overview_watch = OverviewWatch(self.store, lambda: raft.status().leader_id, node_health, self._split)
+        overview_watch = OverviewWatch(self.store, problem_list, node_health)
         tunnels = Tunnels(self._config.advertise_addr, link.execute, self.store.view)
         control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, DryRun)
         registry = CaStore(self.store, link)
@@ -374,6 +388,7 @@ class Manager:
             attachments,
             node_health,
             overview_watch,
+            problem_list,
             tunnels,
             volumes,
         )
@@ -436,6 +451,7 @@ class Manager:
                 self._join_addrs,
             ),
             "node-health": parts.node_health.run,
+            "problems": parts.problem_list.run,
             "overview": parts.overview_watch.run,
             "ready": lambda: self._say_when_ready(ready, new),
         }
@@ -535,6 +551,7 @@ class _Parts(msgspec.Struct, frozen=True):
     attachments: Attachments
     node_health: NodeHealth
     overview_watch: OverviewWatch
+    problem_list: ProblemList
     tunnels: Tunnels
     volumes: VolumeController
 

@@ -212,6 +212,10 @@ class GetUsage(Operation, frozen=True, kw_only=True):
     this operation."""
 
 
+class GetProblemTimes(Operation, frozen=True, kw_only=True):
+    """The start times of problems, by key. For leaders of level 4."""
+
+
 Members = dict[str, MemberState]
 """By Raft id, written as text (MessagePack maps and JSON agree on text keys)."""
 Usages = dict[str, NodeUsage]
@@ -240,6 +244,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "GetInternalCa": (GetInternalCa, str),
     "GetMembers": (GetMembers, Members),
     "GetUses": (GetUsage, Usages),
+    "GetProblemTimes": (GetProblemTimes, dict[str, int]),
     "TransferVolumes": (TransferVolumes, VolumeSet),
     "BackUpVolumes": (BackUpVolumes, None),
     "LockStack": (LockStack, None),

@@ -5,9 +5,17 @@ docs/endpoints.md describes the messages for clients.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import Final
+
 import msgspec
 
 from api.types.naming import docker_name
+
+FAULT: Final = "fault"
+"""Somebody has to act."""
+WARNING: Final = "warning"
+"""Planned, passing, or harmless so far."""
 
 
 class NodeSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
@@ -78,7 +86,7 @@ class UsageSummary(msgspec.Struct, array_like=True):
     disk_size: int
 
 
-class Problem(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True):
+class ProblemEntry(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omit_defaults=True):
     """Something that is wrong with the swarm."""
 
     about: str
@@ -93,6 +101,23 @@ class Problem(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name, omi
     why: str = ""
     hint: str = msgspec.field(name="Cure", default="")
     """A command, or other advice."""
+    key: str = ""
+    """Unique in a list, and the same for as long as the problem lasts: `CHECK[/ID][/PART]`. Release 0.2.0 sends neither
+    this field nor those below."""
+    severity: str = ""
+    """`FAULT` or `WARNING`."""
+    since: str = ""
+    """When the managers first saw it, in RFC 3339."""
+
+
+class Problem(ProblemEntry, kw_only=True, frozen=True):
+    consequences: list[ProblemEntry] = []
+    """The problems that this one causes."""
+
+
+def flattened(problems: Iterable[Problem]) -> list[ProblemEntry]:
+    """Each problem, followed by its consequences."""
+    return [each for problem in problems for each in (problem, *problem.consequences)]
 
 
 class OverviewMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):

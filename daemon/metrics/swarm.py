@@ -10,6 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from api.errors import ShoalError
 from api.types.objects import Node, Service, SwarmNetwork, TaskState
+from api.types.overview import flattened
 from daemon.metrics.families import histogram
 from daemon.metrics.httpproxy import http_proxy_metrics
 from daemon.metrics.volumes import volume_metrics
@@ -123,7 +124,8 @@ def _problems(manager: Manager) -> Metric:
     found = GaugeMetricFamily(
         "shoal_trouble", "The number of current problems, by area and object", labels=["about", "kind", "name"]
     )
-    for labels, count in Counter((each.about, each.kind, each.name) for each in manager.problems()).items():
+    problems = flattened(manager.problems())
+    for labels, count in Counter((each.about, each.kind, each.name) for each in problems).items():
         found.add_metric(labels, count)
     return found
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from api.types.httpproxy import (
     CertificateReport,
@@ -24,6 +25,7 @@ from api.wire.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dn
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
 from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services, users_of
+from manager.spec.checks import node_problem, service_problem, swarm_problem
 from manager.store.view import View
 
 EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
@@ -189,8 +191,8 @@ def _with_options(view: View) -> list[str]:
 def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
     nodes = _proxy_nodes(view)
     if not nodes and any(routed_services(view)):
-        yield Problem(
-            about="http",
+        yield swarm_problem(
+            "proxy",
             what="No node runs the HTTP proxy",
             why=f"no node meets its constraints: {', '.join(config_of(view).constraints)}",
             hint="change a node's labels, or the constraints with shoald http set --constraint",
@@ -199,18 +201,17 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
         proxy = _proxy(view, node, usages.get(node.id))
         if proxy.error:
             what = f"The HTTP proxy on {proxy.node} has failed"
-            yield Problem(about="http", kind="node", id=node.id, name=proxy.node, what=what, why=proxy.error)
+            yield node_problem("proxy", node, what, proxy.error)
     unreachable = {key for usage in usages.values() if usage.http_proxy for key in usage.http_proxy.unreachable}
     for service in view.all(Service):
         name, routes = service.spec.name, httplabels.routes(service.spec.labels)
-        problem = partial(Problem, about="http", kind="service", id=service.id, name=name)
         if httplabels.is_misplaced(service.spec):
             why = f"{httplabels.HOST} is a label of its containers"
-            yield problem(what=f"{name} has no route", why=why, hint=httplabels.WHERE_LABELS_BELONG)
+            yield service_problem("no-route", service, f"{name} has no route", why, httplabels.WHERE_LABELS_BELONG)
         elif why := _cannot_authenticate(view, routes):
-            yield problem(what=f"Requests for {name} get a 503", why=why)
+            yield service_problem("route", service, f"Requests for {name} get a 503", why)
         elif routes and service.id in unreachable and (why := _refused(view, service, routes, usages)):
-            yield problem(what=f"Requests for {name} get a 503", why=why, hint=_listen_hint(routes))
+            yield service_problem("route", service, f"Requests for {name} get a 503", why, hint=_listen_hint(routes))
 
 
 def service_problems(view: View, service: Service, now: int) -> Iterator[Problem]:
@@ -227,9 +228,9 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
             "expired": f"The certificate of {host} has expired",
             "valid": f"The certificate of {host} expires on {report.not_after[:10]}, and was not renewed",
         }[report.state]
-        about = "certificates" if report.state == "valid" else "http"
         hint = _hint(config, labels, host, report.error)
-        yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=report.error, hint=hint)
+        problem = service_problem("certificate", service, what, report.error, hint, part=host)
+        yield replace(problem, about="certificates") if report.state == "valid" else problem
 
 
 def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:

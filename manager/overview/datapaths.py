@@ -8,6 +8,7 @@ from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
+from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN
 from manager.spec.underlay import underlay
@@ -23,7 +24,8 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
     cluster = view.cluster()
     port = (cluster.wire.port if cluster is not None else 0) or VXLAN_PORT
     for node, others in _broken(ready, usages):
-        yield _problem(
+        yield node_problem(
+            "overlay",
             node,
             f"Node {node_name(node)} is unreachable on overlay networks from {listed(others)}",
             "probes over VXLAN get no response, so containers on these nodes cannot reach each other",
@@ -42,7 +44,8 @@ def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, No
     adapting = any(OPTION_MTU not in network.spec.driver_configuration.options for network in view.all(SwarmNetwork))
     hint = f"raise the MTU between the nodes, or create the networks with --opt {OPTION_MTU}={mtu}"
     if adapting and mtu < PATH_MTU_MIN:
-        yield _problem(
+        yield node_problem(
+            "mtu",
             node,
             f"The path MTU of {node_name(node)} is below {PATH_MTU_MIN}",
             f"it is about {mtu}, and overlay networks do not adapt so far, so large packets are lost",
@@ -50,14 +53,16 @@ def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, No
         )
     elif adapting and cause is not None and mtu < BETWEEN_HOSTS:
         what, why = f"Node {node_name(node)} lowers the MTU of overlay networks", f"its path MTU is {mtu}"
-        yield _problem(node, what, why, hint, about="mtu")
+        yield node_problem("low-mtu", node, what, why, hint)
     for network in view.all(SwarmNetwork):
         if network.pool6 is not None and inner_mtu(network.spec, mtu) < MTU_MIN:
-            yield _problem(
+            yield node_problem(
+                "mtu",
                 node,
                 f"The path MTU of {node_name(node)} is too small for the network {network.spec.name}",
                 f"it is {mtu}, and IPv6 needs {MTU_MIN} inside the tunnel, so large packets are lost",
                 "raise the MTU between the nodes, or use a network without IPv6",
+                part=network.id,
             )
 
 
@@ -85,10 +90,6 @@ def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Itera
             yield nodes[node_id], sorted(node_name(nodes[other]) for other in others)
         for other in others:
             ends[other].discard(node_id)
-
-
-def _problem(node: Node, what: str, why: str, hint: str, about: str = "overlay") -> Problem:
-    return Problem(about=about, kind="node", id=node.id, name=node_name(node), what=what, why=why, hint=hint)
 
 
 def node_name(node: Node) -> str:

@@ -12,6 +12,7 @@ from api.wire.publishing import OF_NODE
 from manager.labels import follow
 from manager.labels.definitions import FOLLOW
 from manager.labels.names import NAMESPACE, object_warnings
+from manager.spec.checks import swarm_problem
 from manager.store.view import View
 
 HINT: Final = "correct or remove it; the labels are listed in the manual"
@@ -21,7 +22,7 @@ def label_problems(view: View) -> Iterator[Problem]:
     for kind, name, warnings in _warnings(view):
         if warnings:
             what = f"{kind.capitalize()} {name} has a label without effect"
-            yield Problem(about="labels", what=what, why="; ".join(warnings), hint=HINT)
+            yield swarm_problem("label", what, "; ".join(warnings), HINT, part=f"{kind}/{name}")
 
 
 def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:

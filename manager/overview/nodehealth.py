@@ -81,6 +81,14 @@ class NodeHealth:
             return {}
         return found
 
+    async def problem_times(self) -> dict[str, int]:
+        """The leader's start times of problems. Empty like `usages`."""
+        try:
+            found: dict[str, int] = await self._execute(ops.GetProblemTimes())
+        except ShoalError:
+            return {}
+        return found
+
 
 def silent(view: View, members: ops.Members) -> Silent:
     """Members without a vote are on their way, and don't count. Pure."""

@@ -31,6 +31,7 @@ from manager.overview.ignoredlabels import HINT, label_problems
 from manager.overview.localvolumes import moves, services_with_data
 from manager.overview.publishedports import port_problems
 from manager.spec import updatestatus
+from manager.spec.checks import node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
 
@@ -77,7 +78,7 @@ class Observations(msgspec.Struct, frozen=True):
 
 
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
-    """The problems of the swarm, of all its nodes, and of `services`; the worst first."""
+    """The problems of the swarm, of all its nodes, and of `services`; not yet grouped by cause."""
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
     found += _background(view, observations)
     found += proxy_problems(view, observations.usages)
@@ -89,8 +90,8 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
 
 def _leaderless(observations: Observations) -> Iterator[Problem]:
     if not observations.leader:
-        yield Problem(
-            about="managers",
+        yield swarm_problem(
+            "no-leader",
             what="The swarm has no leader",
             why="changes fail until a majority of the managers is back; tasks keep running",
             hint="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
@@ -100,8 +101,8 @@ def _leaderless(observations: Observations) -> Iterator[Problem]:
 
 def _split(view: View, split: Split) -> Iterator[Problem]:
     if split.rival_addr:
-        yield Problem(
-            about="membership",
+        yield swarm_problem(
+            "split",
             what=f"A new cluster was forced here, but the old swarm was still running, led from {split.rival_addr}",
             why="there are two swarms; this one takes no nodes from the old one",
             hint="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
@@ -109,9 +110,9 @@ def _split(view: View, split: Split) -> Iterator[Problem]:
         )
     for node in view.all(Node) if split.seceded else ():
         if node.manager_status is not None and node.manager_status.raft_id in split.seceded:
-            yield _of_node(
+            yield node_problem(
+                "split",
                 node,
-                "membership",
                 f"Manager {_name(node)} has forced a new cluster, and runs a second swarm",
                 "this swarm has a quorum and ignores it",
                 f"docker swarm leave --force on {_name(node)}; here: docker node demote {node.id}, "
@@ -130,7 +131,7 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
             if node_id == observations.leader and (service := view.get(Service, each.object_id)) is not None:
                 yield unprocessable(service, why, hint)
             else:
-                yield _of_node(node, "daemon", f"The daemon of {_name(node)} has a problem", why, hint)
+                yield node_problem("daemon", node, f"The daemon of {_name(node)} has a problem", why, hint)
 
 
 def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
@@ -138,7 +139,7 @@ def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
     name = service.spec.name
     hint = "; ".join(filter(None, (f"undo the last change of {name}, or remove it", hint)))
     what = f"The managers cannot process {name}"
-    return Problem(about="tasks", kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
+    return service_problem("unprocessable", service, what, why, hint)
 
 
 # --- nodes ------------------------------------------------------------------------------------------------------------
@@ -148,9 +149,9 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
     nodes = view.all(Node)
     for node in nodes:
         if node.status.state is not NodeState.READY:
-            yield _of_node(
+            yield node_problem(
+                "node-down",
                 node,
-                "nodes",
                 f"Node {_name(node)} is {node.status.state.value}",
                 node.status.message,
                 _hint_for_lost(view, node),
@@ -158,27 +159,28 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
     ready = [node for node in nodes if node.status.state is NodeState.READY]
     for node in ready:
         if node.id in observations.silent:
-            yield _of_node(
+            unreachable = node_problem(
+                "node-down",
                 node,
-                "managers",
                 f"Manager {_name(node)} is unreachable",
                 "it does not respond to the leader; its tasks keep running",
                 "run shoald doctor on that node, and check that no firewall blocks its swarm port",
             )
+            yield msgspec.structs.replace(unreachable, about="managers")
         losses = [at for at in observations.down_history.get(node.id, ()) if now - at < DOWNS_NS]
         if len(losses) >= DOWNS:
-            yield _of_node(
+            yield node_problem(
+                "flapping",
                 node,
-                "nodes",
                 f"Node {_name(node)} is flapping: down {len(losses)} times in {span(now - losses[0])}",
                 "",
                 _hint_for_flapping(view, node),
             )
         usage = observations.usages.get(node.id)
         if usage is not None and usage.tight:
-            yield _of_node(
-                node,
+            yield node_problem(
                 "disk",
+                node,
                 f"The disk of {_name(node)} is {usage.disk_bytes / usage.disk_size:.0%} full",
                 "",
                 "run docker system prune -a on that node to remove unused data",
@@ -205,18 +207,18 @@ def _hint_for_flapping(view: View, node: Node) -> str:
 def _identity(node: Node, now: int) -> Iterator[Problem]:
     """Signs of a data root that was copied, or put back."""
     if node.clone_addr:
-        yield _of_node(
+        yield node_problem(
+            "clone",
             node,
-            "membership",
             f"Node {_name(node)} is cloned: the hosts at {node.status.addr} and {node.clone_addr} have its identity",
             f"the second host, at {node.clone_addr}, is refused and gets no tasks",
             "on the copy, where docker info shows the error: docker swarm leave --force, then join it as a new node",
         )
     rejoined_at = node.manager_status.rejoined_at if node.manager_status is not None else 0
     if rejoined_at and now - rejoined_at < REJOINED_NS:
-        yield _of_node(
+        yield node_problem(
+            "raft-log",
             node,
-            "raft",
             f"The Raft log of {_name(node)} was rolled back, lost or damaged",
             f"the manager set it aside and joined again {span(now - rejoined_at)} ago",
             "nothing, if its disk was restored from a snapshot; otherwise check that disk",
@@ -228,9 +230,9 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
         when = f"expires in {span(left)}" if left > 0 else "has expired"
-        yield _of_node(
+        yield node_problem(
+            "node-certificate",
             node,
-            "certificates",
             f"The certificate of {_name(node)} {when}, and was not renewed",
             "",
             "see the cause in that node's log: journalctl -u shoald",
@@ -244,10 +246,6 @@ def _life(certificate_pem: bytes) -> tuple[int, int]:
     times = (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
     begins, ends = (int(each.timestamp()) * NS for each in times)
     return begins, ends
-
-
-def _of_node(node: Node, about: str, what: str, why: str, hint: str) -> Problem:
-    return Problem(about=about, kind="node", id=node.id, name=_name(node), what=what, why=why, hint=hint)
 
 
 def _name(node: Node) -> str:
@@ -268,18 +266,18 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
 def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     name, tasks = service.spec.name, view.tasks_of_service(service.id)
 
-    def problem(about: str, what: str, why: str, hint: str) -> Problem:
-        return Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
+    def problem(check: str, what: str, why: str, hint: str, part: str = "") -> Problem:
+        return service_problem(check, service, what, why, hint, part=part)
 
     yield from service_problems(view, service, now)
     if ignored := label_names.warnings(service.spec):
-        yield problem("labels", f"{name} has a label without effect", "; ".join(ignored), HINT)
+        yield problem("label", f"{name} has a label without effect", "; ".join(ignored), HINT)
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)
         what = f"{name}: {PAUSED[status.state]}" + (f" at {far.done} of {far.of} tasks" if far is not None else "")
         yield problem(
-            "updates", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
+            "update", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
         )
     by_id = {task.id: task for task in tasks}
     entries = waiting(tasks)
@@ -290,7 +288,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         last = _before(view, worst)
         hint = next((each.hint for each in entries if each.task_id == worst.id and each.hint), "")
         yield problem(
-            "tasks",
+            "crash-loop",
             f"{name} {_loop(worst, last, now)}",
             last.status.err if last is not None and "non-zero exit" not in last.status.err else "",
             hint or f"see its output: docker service logs {name}",
@@ -301,34 +299,36 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         reasons, hints = (
             dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.hint for x in late if x.hint])
         )
-        yield problem("tasks", f"{name} is missing {count}", " / ".join(reasons), "; ".join(hints))
+        yield problem("missing-tasks", f"{name} is missing {count}", " / ".join(reasons), "; ".join(hints))
     for (node_id, cause), held in _held_evictions(tasks, now).items():
         first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
         what = (
             f"The drain of {node} is waiting" if cause is EvictionCause.DRAIN else f"A move away from {node} is waiting"
         )
         yield problem(
-            "tasks",
+            "eviction",
             f"{what} for {name}",
             f"{first.reason}; the wait ends in {span(max(first.deadline - now, 0))}",
             f"free capacity for {name} on another node, or end the wait: "
             f"docker service update -d --label-add {DRAIN_TIMEOUT}=0s {name}",
+            f"{node_id}/{cause}",
         )
     if error := cron.error_of(service.spec.labels):
-        yield problem("tasks", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
+        yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
     for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
         old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
         yield problem(
-            "volumes",
+            "volume-left",
             f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
             f"the data of {', '.join(move.volumes)} stayed on {old}",
             f"if it needs that data, copy it or run the task on {old} again (a constraint does that). Then "
             f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
+            f"{move.task.slot}/{move.from_node}",
         )
     yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
-        yield problem("volumes", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
+        yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
 
 
 def _is_leaving(task: Task) -> bool:

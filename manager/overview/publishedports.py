@@ -9,6 +9,7 @@ from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
 from api.wire.publishing import PREFIX
 from manager.overview.datapaths import listed, node_name
+from manager.spec.checks import service_problem
 from manager.store.view import View
 
 
@@ -22,25 +23,22 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
                 shared.setdefault((service_id, port), []).append(node_name(node))
     for (service_id, port), nodes in sorted(shared.items()):
         if (service := view.get(Service, service_id)) is not None:
-            yield _problem(
+            yield service_problem(
+                "port",
                 service,
-                "ports",
                 f"{service.spec.name} publishes port {port[:20]}, which another program uses on {listed(nodes)}",
                 "only one of them gets the connections",
                 f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT",
+                part=port[:20],
             )
     for service_id, words in reports[0][1].absent_addresses.items() if reports else ():
         nowhere = set(words).intersection(*(report.absent_addresses.get(service_id, ()) for _, report in reports))
         if nowhere and (service := view.get(Service, service_id)) is not None:
-            yield _problem(
+            yield service_problem(
+                "address",
                 service,
-                "labels",
                 f"{service.spec.name} publishes a port on {listed([word[:80] for word in nowhere])}, "
                 "which no ready node has",
                 "",
                 f"correct the label {PREFIX}PORT, or add the address to a node",
             )
-
-
-def _problem(service: Service, about: str, what: str, why: str, hint: str) -> Problem:
-    return Problem(about=about, kind="service", id=service.id, name=service.spec.name, what=what, why=why, hint=hint)

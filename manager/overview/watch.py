@@ -24,7 +24,8 @@ from api.wire import httplabels
 from manager.httpproxy.report import route_report, swarm_report
 from manager.operations import Usages
 from manager.overview.nodehealth import NodeHealth
-from manager.overview.problems import Observations, Split, is_sound, judge, of_service, with_reason
+from manager.overview.problemlist import ProblemList
+from manager.overview.problems import with_reason
 from manager.overview.status import report
 from manager.overview.summaries import (
     changed,
@@ -45,7 +46,6 @@ LOOK_S = 1.0
 USAGE_S = 5.0
 """The period in which nodes report their usage."""
 TASKS_AT_ONCE = 2000
-SERVICES_AT_ONCE = 100
 BEHIND_BYTES = 64 * 1024 * 1024
 """A reader with more unread messages begins again."""
 
@@ -56,18 +56,12 @@ T = TypeVar("T")
 class OverviewWatch:
     """One for a manager's life."""
 
-    def __init__(
-        self, store: Store, leader: Callable[[], int], node_health: NodeHealth, split: Callable[[], Split] = Split
-    ) -> None:
-        """`leader`: the Raft id of the leading manager, as known here; 0 without a leader."""
+    def __init__(self, store: Store, problem_list: ProblemList, node_health: NodeHealth) -> None:
         self._store = store
-        self._leader = leader
+        self._problem_list = problem_list
         self._node_health = node_health
-        self._split = split
         self._usages: Usages = {}
         """As last sent."""
-        self._suspects: set[str] = set()
-        """Services that have a problem, or may get one by the mere passing of time."""
         self._problems: list[Problem] | None = None
         """As last sent."""
         self._about = OverviewMessage()
@@ -113,7 +107,7 @@ class OverviewWatch:
     async def _follow(self) -> None:
         """While somebody reads."""
         self._about, self._moved, self._progress_emitted = OverviewMessage(), set(), 0.0
-        self._suspects, self._problems = {service.id for service in self._store.view().all(Service)}, None
+        self._problems = None
         async with self._store.watch(("nodes", "services", "tasks")) as watch:
             self._wake = watch.wake
             try:
@@ -128,47 +122,29 @@ class OverviewWatch:
                 self._wake = self._woken.set
 
     def _emit_header(self) -> None:
-        now = OverviewMessage(leader=self._leading(), silent=sorted(self._node_health.silent))
+        now = OverviewMessage(leader=self._problem_list.leading(), silent=sorted(self._node_health.silent))
         if now != self._about:
             self._about = now
             self._emit(now)
 
     async def _emit_problems(self) -> None:
-        """All that is wrong, if that has changed. Services without a change are judged once."""
-        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Problem]()
-        for part in _parts(sorted(self._suspects), SERVICES_AT_ONCE):
-            for service_id in part:
-                service = view.get(Service, service_id)
-                if service is None or is_sound(view, service):
-                    self._suspects.discard(service_id)
-                else:
-                    found += of_service(view, service, now)
-            await asyncio.sleep(0)
-        found = judge(view, [], self._observations(self._usages), now) + found
+        """All that is wrong, if that has changed."""
+        found = await self._problem_list.look()
         if found != self._problems:
             self._problems = found
             self._emit(OverviewMessage(problems=found))
 
-    def _observations(self, usages: Usages) -> Observations:
-        return Observations(
-            self._leading(), self._node_health.silent, usages, self._node_health.down_history.times, self._split()
-        )
-
-    def problems(self, usages: Usages) -> list[Problem]:
-        """All that is wrong now; see `manager.overview.problems`."""
-        view = self._store.view()
-        return judge(view, view.all(Service), self._observations(usages), self._store.clock.now_ns())
-
     async def judge(self) -> list[Problem]:
-        """As `problems`, with the usage of hosts from the leader."""
-        return self.problems(await self._node_health.usages())
+        """As `ProblemList.judge`."""
+        return await self._problem_list.judge()
 
     async def reports(self, services: Sequence[Service]) -> list[ServiceReport]:
         """See `manager.overview.status.report`."""
         routed = any(httplabels.HOST in service.spec.labels for service in services)
         usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
-        return [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
+        found = [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
+        return [replace(each, problems=self._problem_list.stamped(each.problems)) for each in found]
 
     async def http_report(self) -> HttpReport:
         usages = await self._node_health.usages()
@@ -187,14 +163,11 @@ class OverviewWatch:
 
     async def _emit_changes(self, batch: Changes) -> None:
         if batch.rescan:
-            self._suspects = {service.id for service in self._store.view().all(Service)}
             for reader in self._readers:
                 reader.forget()
         elif batch.changes:
             self._emit(changed(self._store.view(), batch.changes))
-            moved = {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
-            self._moved |= moved
-            self._suspects |= moved | {each.id for each in batch.changes if each.table == "services"}
+            self._moved |= {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
             await asyncio.sleep(PAUSE_S)
 
     async def _measure(self) -> None:
@@ -207,11 +180,6 @@ class OverviewWatch:
             self._usages = found
             self._emit(OverviewMessage(usages=news))
             await asyncio.sleep(USAGE_S)
-
-    def _leading(self) -> str:
-        raft_id = self._leader()
-        nodes = self._store.view().all(Node) if raft_id else ()
-        return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
 
     async def _begin(self, readers: Sequence[_Reader]) -> None:
         """The whole overview, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""

@@ -15,6 +15,7 @@ from manager.controlapi.pendingreasons import span
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
 from manager.labels.volumesets import loss, ways_back
+from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby
 from manager.volumes.membership import node_name
@@ -25,6 +26,9 @@ OVERDUE_NS: Final = 3600 * NS
 NOTICE_NS: Final = 24 * 3600 * NS
 STANDBY_SLACK_NS: Final = 60 * NS
 
+Finding = tuple[str, str, str, str, str]
+"""The check, the part of the key, what, why, and the hint."""
+
 
 def is_watched(service: Service) -> bool:
     return bool(volume_policy(service.spec.labels))
@@ -34,24 +38,24 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     if not is_watched(service):
         return
     name = service.spec.name
-    found = list(_backups(view, service, now))
-    sets = [each for each in view.all(VolumeSet) if any(member.service == name for member in each.members)]
-    for each in sets:
-        found += [
-            *_lost(view, each, name),
-            *_transfer(view, each),
-            *_standby(view, each, name, now),
-            *_old_copies(view, each),
-        ]
-    reminders = list(_backup_warnings(service))
-    for each in sets:
-        reminders += [*_replaced_copies(view, each), *_other_copies(view, each, name), *_warnings(each, service, now)]
-    for about, texts in (("volumes", found), ("disk", reminders)):  # for the doctor, `disk` is only a warning
-        for what, why, hint in dict.fromkeys(texts):
-            yield Problem(about=about, kind="service", id=service.id, name=name, what=what, why=why, hint=hint)
+    found = [*_backups(view, service, now), *_backup_warnings(service)]
+    for each in view.all(VolumeSet):
+        if any(member.service == name for member in each.members):
+            of_set = [
+                *_lost(view, each, name),
+                *_transfer(view, each),
+                *_standby(view, each, name, now),
+                *_old_copies(view, each),
+                *_replaced_copies(view, each),
+                *_other_copies(view, each, name),
+                *_warnings(each, service, now),
+            ]
+            found += [(check, key(each.id, part), what, why, hint) for check, part, what, why, hint in of_set]
+    for check, part, what, why, hint in {each[2:]: each for each in found}.values():
+        yield service_problem(check, service, what, why, hint, part=part)
 
 
-def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str, str]]:
+def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
     name = service.spec.name
     try:
         policy = labels.backup_policy(service.spec.labels)
@@ -59,7 +63,7 @@ def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str,
             return
         backups.repository_of(view, service)
     except InvalidArgument as error:
-        yield f"{name} cannot be backed up", error.message, "correct the labels or the secret"
+        yield "backup", "", f"{name} cannot be backed up", error.message, "correct the labels or the secret"
         return
     for number, slot in sorted(service.slots.items()):
         status, hint = slot.backup, f"shoald volume backup {name} tries again now"
@@ -70,39 +74,82 @@ def _backups(view: View, service: Service, now: int) -> Iterator[tuple[str, str,
         )
         if status.check_error:
             what = f"The check of the backups of {name}.{number} failed"
-            yield what, status.check_error, "examine the repository with restic check; the check is repeated in an hour"
+            yield (
+                "backup-check",
+                str(number),
+                what,
+                status.check_error,
+                "examine the repository with restic check; the check is repeated in an hour",
+            )
         if status.waiting:
-            yield f"The backup of {name}.{number} waits", f"{status.waiting}; {last}", "see restic list locks"
+            what = f"The backup of {name}.{number} waits"
+            yield "backup-lock", str(number), what, f"{status.waiting}; {last}", "see restic list locks"
         if status.error:
-            yield f"The backup of {name}.{number} failed", f"{status.error}; {last}", hint
+            yield "backup", str(number), f"The backup of {name}.{number} failed", f"{status.error}; {last}", hint
         elif now > policy.schedule.next(max(status.taken_at, status.since)) + OVERDUE_NS:
-            yield f"The backup of {name}.{number} is overdue", last, "shoald volume ls shows its progress"
+            yield (
+                "backup",
+                str(number),
+                f"The backup of {name}.{number} is overdue",
+                last,
+                "shoald volume ls shows its progress",
+            )
 
 
-def _backup_warnings(service: Service) -> Iterator[tuple[str, str, str]]:
+def _backup_warnings(service: Service) -> Iterator[Finding]:
     for number, slot in sorted(service.slots.items()):
         if slot.backup is not None and slot.backup.notice and not slot.removed_at:
             what = f"The last backup of {service.spec.name}.{number} was made with a warning"
-            yield what, slot.backup.notice, "the next backup shows whether it persists"
+            yield (
+                "volume-notice",
+                f"backup/{number}",
+                what,
+                slot.backup.notice,
+                "the next backup shows whether it persists",
+            )
 
 
-def _lost(view: View, volume_set: VolumeSet, service: str) -> Iterator[tuple[str, str, str]]:
+def _lost(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
     if volume_set.identities and volume_set.transfer is None and (reason := loss(view, volume_set, volume_set.volumes)):
-        yield f"The data of {service} is not where it was", reason, ways_back(view, volume_set, service)
+        yield (
+            "volume-lost",
+            "",
+            f"The data of {service} is not where it was",
+            reason,
+            ways_back(view, volume_set, service),
+        )
 
 
-def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[tuple[str, str, str]]:
+def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Finding]:
     name = service.spec.name
     if omitted := labels.uncovered(service.spec.labels, volume_set.other_mounts):
-        yield f"Not all data of {name} is protected", "; ".join(omitted), labels.UNCOVERED_HINT
+        yield (
+            "volume-notice",
+            "uncovered",
+            f"Not all data of {name} is protected",
+            "; ".join(omitted),
+            labels.UNCOVERED_HINT,
+        )
     if volume_set.notice and now < volume_set.notice_at + NOTICE_NS:
-        yield f"A volume of {name} was not as expected", volume_set.notice, "check that node's disk"
+        yield (
+            "volume-notice",
+            "unexpected",
+            f"A volume of {name} was not as expected",
+            volume_set.notice,
+            "check that node's disk",
+        )
     if volume_set.standby is not None and volume_set.standby.unchecked:
         why = "release 0.2.0 made it or served it, and that release can copy files incorrectly"
-        yield f"The standby copy of {name} is not confirmed by checksums", why, "upgrade both nodes"
+        yield (
+            "volume-notice",
+            "unchecked",
+            f"The standby copy of {name} is not confirmed by checksums",
+            why,
+            "upgrade both nodes",
+        )
 
 
-def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[tuple[str, str, str]]:
+def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
     for each in volume_set.other_copies:
         node = node_name(view, each.node_id)
         hint = f"shoald volume adopt {service} {node}" + (
@@ -111,16 +158,28 @@ def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[t
         hint += " makes it the current data"
         if is_intact(view, volume_set) and volume_set.identities:
             hint += f". If the service has the right data, run on {node}: docker volume rm {each.name}"
-        yield f"Node {node} has volume {each.name} with other data of {service}", "the service does not use it", hint
+        yield (
+            "volume-notice",
+            f"{each.node_id}/{each.name}",
+            f"Node {node} has volume {each.name} with other data of {service}",
+            "the service does not use it",
+            hint,
+        )
 
 
-def _transfer(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     if volume_set.blocked:
         what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {node_name(view, volume_set.node_id)}"
-        yield what, volume_set.blocked, "fix the cause, then wait for the retry or run shoald volume move"
+        yield (
+            "volume-move",
+            "",
+            what,
+            volume_set.blocked,
+            "fix the cause, then wait for the retry or run shoald volume move",
+        )
 
 
-def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[tuple[str, str, str]]:
+def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[Finding]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
     if state is None or volume_set.transfer is not None or volume_set.missing:
         return
@@ -129,32 +188,40 @@ def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Itera
     if not is_ready(view.get(Node, volume_set.node_id)):
         if state.taken_at:
             what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
-            yield what, age, f"if the node does not come back: shoald volume failover {service}"
+            yield "volume-home", "", what, age, f"if the node does not come back: shoald volume failover {service}"
     elif state.unwanted_since:
         return
     elif state.error:
-        yield f"The standby copy of {volumes} is not refreshed", f"{state.error}; {age}", "remove the cause"
+        yield (
+            "standby",
+            "",
+            f"The standby copy of {volumes} is not refreshed",
+            f"{state.error}; {age}",
+            "remove the cause",
+        )
     elif state.target and not is_ready(view.get(Node, state.target)):
         what = f"The standby node of {volumes}, {node_name(view, state.target)}, is down"
-        yield what, age, "bring it back; otherwise another node takes over"
+        yield "standby", "", what, age, "bring it back; otherwise another node takes over"
     elif late:
-        yield f"The standby copy of {volumes} is late", age, "shoald volume ls shows its progress"
+        yield "standby", "", f"The standby copy of {volumes} is late", age, "shoald volume ls shows its progress"
 
 
-def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     for old in volume_set.old_copies:
         if old.error:
             what = (
                 f"Node {node_name(view, old.node_id)} cannot rename or remove an old copy of {', '.join(old.volumes)}"
             )
-            yield what, old.error, "remove the cause"
+            yield "old-copy", f"{old.node_id}/{old.generation}", what, old.error, "remove the cause"
 
 
-def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str, str]]:
+def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     for old in volume_set.old_copies:
         if old.kind is OldCopyKind.REPLACED and old.set_aside and old.volumes and not old.error:
             node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
             yield (
+                "volume-notice",
+                f"{old.node_id}/{old.generation}",
                 f"Node {node} keeps the data that a failover, a restore or a new volume replaced",
                 "it may have writes that the current copy lacks",
                 f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"

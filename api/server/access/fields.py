@@ -154,7 +154,10 @@ FIELDS: Final[dict[str, Fields]] = {
     "network.NetworkStatus": Fields("IPAM"),
     "network.NetworkTask": Fields("Name EndpointID EndpointIP Info"),
     "network.SubnetStatus": Fields("IPsInUse DynamicIPsAvailable"),
-    "overview.Problem": Fields("About Kind ID Name", What=message, Why=message, Cure=message),
+    "overview.Problem": Fields(
+        "About Kind ID Name Key Severity Since Consequences", What=message, Why=message, Cure=message
+    ),
+    "overview.ProblemEntry": Fields("About Kind ID Name Key Severity Since", What=message, Why=message, Cure=message),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from api.types.debug import NodeCheck
-from api.types.overview import Problem
+from api.types.overview import WARNING, Problem, flattened
 from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
 from cli.host.doctor import datapath
@@ -166,12 +166,12 @@ def _judged(facts: SwarmFacts) -> Iterator[Finding]:
     if facts.problems is None:
         yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
         return
-    problems = [each for each in facts.problems if each.about != "managers"]
+    problems = [each for each in flattened(facts.problems) if each.about != "managers"]
     problems = [
         each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
     ]  # `background.py`
     for each in problems:
-        level = warning if each.about in LATER else fault
+        level = warning if each.about in LATER or each.severity == WARNING else fault
         yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)
     about = {each.about for each in problems}
     if "nodes" not in about:

@@ -71,8 +71,9 @@ export class Model {
     if ("Leader" in message) [this.leader, this.touched.all] = [message.Leader, true];
     if (message.Silent) [this.silent, this.touched.all] = [new Set(message.Silent), true];
     if (message.Troubles) {
-      for (const { ID } of [...this.wrong, ...message.Troubles]) this.touched.services.add(ID);
-      this.wrong = message.Troubles.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
+      const all = message.Troubles.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
+      for (const { ID } of [...this.wrong, ...all]) this.touched.services.add(ID);
+      this.wrong = all.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
     }
     for (const [id, cpu, memory, disk, diskSize] of message.Uses ?? []) {
       if (!this.readings.has(id)) this.readings.set(id, []);

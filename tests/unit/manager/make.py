@@ -39,6 +39,7 @@ from manager.controlapi.control import Control
 from manager.dryrun import DryRun
 from manager.orchestrator.slots import Context
 from manager.overview.nodehealth import NodeHealth
+from manager.overview.problemlist import ProblemList
 from manager.overview.watch import OverviewWatch
 from manager.store.store import Store
 from manager.tunnels import Tunnels
@@ -48,7 +49,8 @@ counter = itertools.count(1)
 
 def control_of(store: Store, leader: Any) -> Control:
     """The control API of a manager that has no more than a store and a way to the leader."""
-    overview_watch = OverviewWatch(store, lambda: 0, NodeHealth(store, leader.execute))
+    health = NodeHealth(store, leader.execute)
+    overview_watch = OverviewWatch(store, ProblemList(store, lambda: 0, health), health)
     return Control(store, leader, "m1", leader, overview_watch, Tunnels("", leader.execute, store.view), DryRun)
 
 

@@ -173,7 +173,9 @@ async def test_page_doctor_and_metrics_hear_the_same_of_a_certificate(tmp_path: 
 async def test_a_stream_ends_with_its_manager(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         assert swarm.first.manager is not None
-        overview_watch = OverviewWatch(swarm.control_store(), lambda: 0, swarm.first.manager.node_health)
+        overview_watch = OverviewWatch(
+            swarm.control_store(), swarm.first.manager.problem_list, swarm.first.manager.node_health
+        )
         running = asyncio.get_running_loop().create_task(overview_watch.run())
         async with aclosing(overview_watch.read()) as messages:
             assert MESSAGE.decode(await anext(messages)).begins

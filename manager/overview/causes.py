@@ -1,0 +1,98 @@
+"""Puts problems below the problem that causes them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.objects import Node, NodeState, Service, Task, TaskState
+from api.types.overview import FAULT, WARNING, Problem
+from api.types.volumesets import VolumeSet
+from manager.orchestrator.slots import meets
+from manager.spec.checks import check_of, key
+from manager.store.view import View
+
+_OF_SAME_OBJECT: Final = {
+    "route": ("crash-loop", "missing-tasks"),
+    "update": ("crash-loop", "missing-tasks"),
+    "missing-tasks": ("volume-lost", "crash-loop"),
+    "proxy": ("node-down",),
+    "overlay": ("node-down",),
+    "daemon": ("node-down", "disk"),
+}
+"""By check: the checks that explain it. There are no cycles."""
+
+
+def grouped(view: View, problems: Sequence[Problem]) -> list[Problem]:
+    """The problems without a known cause, faults first, each with all its consequences."""
+    by_key = _by_key(problems)
+    causes = {name: next((key for key in _causes(view, each) if key in by_key), "") for name, each in by_key.items()}
+    groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
+    for name, problem in by_key.items():
+        root = name
+        while causes[root]:
+            root = causes[root]
+        if root != name:
+            groups[root].append(problem)
+    found = [_group(by_key[name], consequences) for name, consequences in groups.items()]
+    return sorted(found, key=lambda each: each.severity != FAULT)
+
+
+def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
+    """Several findings with one key are one problem."""
+    found: dict[str, Problem] = {}
+    for each in problems:
+        first = found.setdefault(each.key, each)
+        if each.why not in first.why:
+            found[each.key] = replace(first, why="; ".join(filter(None, (first.why, each.why))))
+    return found
+
+
+def _group(cause: Problem, consequences: list[Problem]) -> Problem:
+    """What follows from a planned absence is planned too. Otherwise the worst member decides."""
+    if check_of(cause) == "node-down" and cause.severity == WARNING:
+        consequences = [replace(each, severity=WARNING) for each in consequences]
+    elif check_of(cause) != "no-leader" and any(each.severity == FAULT for each in consequences):
+        cause = replace(cause, severity=FAULT)
+    return replace(cause, consequences=consequences)
+
+
+def _causes(view: View, problem: Problem) -> Iterator[str]:
+    """The keys of possible causes, the most likely first."""
+    check = check_of(problem)
+    if check == "node-down" and problem.severity == FAULT:
+        yield key("no-leader")
+    service = view.get(Service, problem.id) if problem.kind == "service" else None
+    if service is not None:
+        yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
+    yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
+
+
+def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[str]:
+    """The nodes whose absence explains a problem of the service."""
+    check, tasks = check_of(problem), view.tasks_of_service(service.id)
+    if check == "missing-tasks":
+        yield from _awaited_nodes(view, tasks)
+    elif check == "volume-left":
+        yield problem.key.rpartition("/")[2]
+    elif check in ("volume-home", "volume-move", "standby", "backup"):
+        for each in view.all(VolumeSet):
+            if any(member.service == service.spec.name for member in each.members):
+                yield each.node_id
+                if check == "standby" and each.standby is not None:
+                    yield each.standby.target
+
+
+def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
+    down = {node.id: node for node in view.all(Node) if node.status.state is not NodeState.READY}
+    for task in tasks if down else ():
+        if task.desired_state > TaskState.RUNNING:
+            continue
+        yield from (node_id for node_id in (task.node_id, task.home) if node_id in down)
+        if task.status.state is TaskState.PENDING and not task.home:
+            slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+            last = max((each for each in slot if each.node_id), key=lambda each: each.meta.created_at, default=None)
+            if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
+                yield last.node_id

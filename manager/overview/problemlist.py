@@ -1,0 +1,171 @@
+"""A manager's list of problems: what the rules find, with start times and grouped by cause.
+
+Each manager judges its own copy of the store, so one without a quorum still has a list. Start times are not in the Raft
+log: followers copy the leader's, and each manager keeps them in a file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from api.types.objects import Node, NodeState, Service, Task
+from api.types.overview import Problem
+from api.types.usage import NodeUsage
+from base.atomicfile import write_durably
+from manager import operations as ops
+from manager.leadership import without_leader_problems
+from manager.overview.causes import grouped
+from manager.overview.nodehealth import NodeHealth
+from manager.overview.problems import Observations, Split, is_sound, judge, of_service
+from manager.overview.starttimes import StartTimes
+from manager.store.store import Store
+from manager.store.watch import Changes, Watch
+
+log = logging.getLogger(__name__)
+
+PROBLEM_TIMES: Final = "problems.json"
+LOOK_S: Final = 3.0
+LEADER_S: Final = 2.0
+"""How long to wait for the leader's facts. Without a quorum, the list is needed most."""
+REPORT_KEPT_S: Final = 45.0
+"""A ready node's last report counts for this long, because a new leader has none yet."""
+SERVICES_AT_ONCE: Final = 100
+
+
+class ProblemList:
+    """One for a manager's life."""
+
+    def __init__(
+        self,
+        store: Store,
+        leader: Callable[[], int],
+        node_health: NodeHealth,
+        split: Callable[[], Split] = Split,
+        path: Path | None = None,
+    ) -> None:
+        """`leader`: the Raft id of the leading manager, as known here; 0 without a leader. `path`: for start times."""
+        self._store = store
+        self._leader = leader
+        self._node_health = node_health
+        self._split = split
+        self._path = path
+        self._start_times = StartTimes()
+        self._reports: dict[str, tuple[float, NodeUsage]] = {}
+        """By node: its last report, and when it was fetched."""
+        self._watch: Watch | None = None
+        self._suspects: set[str] = set()
+        """While there is a watch: services that have a problem, or may get one by the mere passing of time."""
+
+    async def run(self) -> None:
+        """Keep the reports and start times up to date until cancelled."""
+        saved = await asyncio.to_thread(_load, self._path)
+        self._start_times.adopt(saved, self._store.clock.now_ns())
+        async with self._store.watch(("services", "tasks")) as watch:
+            self._watch, self._suspects = watch, {service.id for service in self._store.view().all(Service)}
+            try:
+                while True:
+                    await asyncio.sleep(LOOK_S)
+                    self._suspect(await watch.next(0))
+                    await self._ask_leader()
+                    await self.look()
+                    if (times := dict(self._start_times.times)) != saved:
+                        await asyncio.to_thread(_save, self._path, saved := times)
+            finally:
+                self._watch = None
+
+    async def get_times(self, operation: ops.GetProblemTimes) -> dict[str, int]:
+        return dict(self._start_times.times)
+
+    async def judge(self) -> list[Problem]:
+        """All that is wrong now, with the newest reports of the nodes."""
+        await self._ask_leader()
+        return self._all()
+
+    def problems(self, usages: ops.Usages) -> list[Problem]:
+        """All that is wrong now. `usages`: reports that are newer than those kept here."""
+        self._keep(usages)
+        return self._all()
+
+    def _all(self) -> list[Problem]:
+        view = self._store.view()
+        found = judge(view, view.all(Service), self._observations(), self._store.clock.now_ns())
+        return grouped(view, self.stamped(found))
+
+    async def look(self) -> list[Problem]:
+        """As `problems`, but cheap enough for every second: services without a change are judged once."""
+        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Problem]()
+        self._suspect(self._watch.take() if self._watch is not None else Changes((), rescan=True))
+        for number, service_id in enumerate(sorted(self._suspects), 1):
+            service = view.get(Service, service_id)
+            if service is None or is_sound(view, service):
+                self._suspects.discard(service_id)
+            else:
+                found += of_service(view, service, now)
+            if number % SERVICES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return grouped(view, self.stamped(judge(view, [], self._observations(), now) + found))
+
+    def stamped(self, problems: Iterable[Problem]) -> list[Problem]:
+        """See `StartTimes.stamped`."""
+        return self._start_times.stamped(problems, self._store.clock.now_ns())
+
+    def leading(self) -> str:
+        """The leading manager's node; "" without a leader."""
+        raft_id = self._leader()
+        nodes = self._store.view().all(Node) if raft_id else ()
+        return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
+
+    def _suspect(self, batch: Changes) -> None:
+        if batch.rescan:
+            self._suspects = {service.id for service in self._store.view().all(Service)}
+        for each in batch.changes:
+            changed = each.new or each.old
+            self._suspects.add(changed.service_id if isinstance(changed, Task) else each.id)
+
+    async def _ask_leader(self) -> None:
+        if not self._leader():
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LEADER_S):
+                self._keep(await self._node_health.usages())
+                self._start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
+
+    def _keep(self, usages: ops.Usages) -> None:
+        now, view = self._store.clock.monotonic(), self._store.view()
+        self._reports = {
+            node_id: (at, without_leader_problems(usage))
+            for node_id, (at, usage) in self._reports.items()
+            if (node := view.get(Node, node_id)) is not None
+            and node.status.state is NodeState.READY
+            and (now - at < REPORT_KEPT_S or not self._leader())
+        } | {node_id: (now, usage) for node_id, usage in usages.items()}
+
+    def _observations(self) -> Observations:
+        usages = {node_id: usage for node_id, (_, usage) in self._reports.items()}
+        health = self._node_health
+        return Observations(self.leading(), health.silent, usages, health.down_history.times, self._split())
+
+
+def _load(path: Path | None) -> dict[str, int]:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=dict[str, int]) if path is not None else {}
+    except FileNotFoundError:
+        return {}
+    except (OSError, msgspec.DecodeError) as error:
+        log.warning("failed to read the start times of problems path=%s reason=%s", path, error)
+        return {}
+
+
+def _save(path: Path | None, times: dict[str, int]) -> None:
+    try:
+        if path is not None:
+            write_durably(path, msgspec.json.encode(times))
+    except OSError as error:  # a full disk is one of the problems
+        log.warning("failed to save the start times of problems path=%s reason=%s", path, error)

@@ -1,0 +1,40 @@
+"""Since when each problem exists. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.overview import WARNING, Problem
+from base.clock import NS, rfc3339nano
+from manager.spec.checks import CHECKS, check_of
+
+RETURN_NS: Final = 60 * NS
+"""A problem that returns within this time is the same problem."""
+
+
+class StartTimes:
+    def __init__(self) -> None:
+        self.times: dict[str, int] = {}
+        """By key, ns."""
+        self._seen: dict[str, int] = {}
+
+    def adopt(self, times: Mapping[str, int], now: int) -> None:
+        """Take the leader's times, or those from before a restart."""
+        self.times.update(times)
+        self._seen.update({key: self._seen.get(key, now) for key in times})
+
+    def stamped(self, problems: Iterable[Problem], now: int) -> list[Problem]:
+        """The problems with their start times. One within the grace period of its check is a warning."""
+        for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
+            del self._seen[key], self.times[key]
+        found = []
+        for problem in problems:
+            grace_ns = CHECKS[check_of(problem)].grace_s * NS
+            since = self.times.setdefault(problem.key, now - now % NS)
+            self._seen[problem.key] = now
+            severity = WARNING if grace_ns and now - since < grace_ns else problem.severity
+            found.append(replace(problem, since=rfc3339nano(since), severity=severity))
+        return found

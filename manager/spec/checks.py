@@ -1,0 +1,94 @@
+"""The checks that find problems, and the constructors that give each problem its key and severity. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from api.types.objects import Node, Service
+from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
+
+
+class Check(NamedTuple):
+    about: str
+    severity: str
+    grace_s: int = 0
+    """A fault is only a warning for this long, because ordinary operation causes it for a moment."""
+
+
+CHECKS: Final = {
+    "no-leader": Check("managers", FAULT, 15),
+    "split": Check("membership", FAULT),
+    "daemon": Check("daemon", FAULT),
+    "node-down": Check("nodes", FAULT),
+    "flapping": Check("nodes", FAULT),
+    "clone": Check("membership", FAULT),
+    "raft-log": Check("raft", WARNING),
+    "node-certificate": Check("certificates", FAULT),
+    "disk": Check("disk", FAULT),
+    "overlay": Check("overlay", FAULT),
+    "mtu": Check("overlay", FAULT),
+    "low-mtu": Check("mtu", WARNING),
+    "label": Check("labels", WARNING),
+    "port": Check("ports", FAULT),
+    "address": Check("labels", WARNING),
+    "proxy": Check("http", FAULT),
+    "no-route": Check("http", FAULT),
+    "route": Check("http", FAULT),
+    "certificate": Check("http", FAULT),
+    "unprocessable": Check("tasks", FAULT),
+    "update": Check("updates", FAULT),
+    "crash-loop": Check("tasks", FAULT),
+    "missing-tasks": Check("tasks", FAULT),
+    "eviction": Check("tasks", WARNING),
+    "schedule": Check("tasks", FAULT),
+    "volume-left": Check("volumes", WARNING),
+    "volume-shared": Check("volumes", WARNING),
+    "volume-lost": Check("volumes", FAULT),
+    "volume-move": Check("volumes", FAULT),
+    "volume-home": Check("volumes", FAULT),
+    "standby": Check("volumes", FAULT),
+    "old-copy": Check("volumes", FAULT),
+    "backup": Check("volumes", FAULT),
+    "backup-check": Check("volumes", FAULT),
+    "backup-lock": Check("volumes", WARNING),
+    "volume-notice": Check("disk", WARNING),
+}
+
+
+def key(check: str, *parts: str) -> str:
+    return "/".join(filter(None, (check, *parts)))
+
+
+def check_of(problem: ProblemEntry) -> str:
+    return problem.key.partition("/")[0]
+
+
+def swarm_problem(check: str, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
+    return _problem(check, "", "", "", what, why, hint, part)
+
+
+def node_problem(check: str, node: Node, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
+    """`part` tells several problems of one check and object apart. It must not change while the problem lasts."""
+    name = (node.description.hostname if node.description is not None else "") or node.id
+    return _problem(check, "node", node.id, name, what, why, hint, part)
+
+
+def service_problem(
+    check: str, service: Service, what: str, why: str = "", hint: str = "", *, part: str = ""
+) -> Problem:
+    return _problem(check, "service", service.id, service.spec.name, what, why, hint, part)
+
+
+def _problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hint: str, part: str) -> Problem:
+    about, severity, _ = CHECKS[check]
+    return Problem(
+        about=about,
+        kind=kind,
+        id=id_,
+        name=name,
+        what=what,
+        why=why,
+        hint=hint,
+        key=key(check, id_, part),
+        severity=severity,
+    )

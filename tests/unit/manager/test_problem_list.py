@@ -1,0 +1,52 @@
+"""Keys, severities, start times and causes of problems."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.objects import NodeState, TaskState
+from api.types.overview import FAULT, WARNING, flattened
+from base.clock import NS, parse_time
+from manager.overview.causes import grouped
+from manager.overview.problems import Observations, judge
+from manager.overview.starttimes import RETURN_NS, StartTimes
+from manager.spec.checks import node_problem, swarm_problem
+from tests.unit.manager import make
+from tests.unit.manager.test_problems import NOW, NOW_S, changed, view
+
+DISK = node_problem("disk", make.node("n1"), "The disk is 95% full")
+
+
+def test_a_problem_keeps_its_start_time_while_its_text_changes_and_over_a_short_gap() -> None:
+    times = StartTimes()
+    (first,) = times.stamped([DISK], NOW)
+    assert (first.key, parse_time(first.since)) == ("disk/n1", NOW)
+    assert times.stamped([], NOW + NS) == []
+    (later,) = times.stamped([replace(DISK, what="The disk is 96% full")], NOW + RETURN_NS)
+    assert later.since == first.since
+    (new,) = times.stamped([DISK], NOW + 3 * RETURN_NS)
+    assert parse_time(new.since) == NOW + 3 * RETURN_NS
+
+
+def test_a_follower_takes_the_start_times_of_the_leader() -> None:
+    leader, follower = StartTimes(), StartTimes()
+    leader.stamped([DISK], NOW)
+    follower.stamped([DISK], NOW + 2 * NS)
+    follower.adopt(leader.times, NOW + 3 * NS)
+    assert follower.stamped([DISK], NOW + 9 * NS) == leader.stamped([DISK], NOW + 9 * NS)
+
+
+def test_an_election_is_a_warning_and_a_lost_quorum_a_fault() -> None:
+    times, leaderless = StartTimes(), [swarm_problem("no-leader", "The swarm has no leader")]
+    assert [times.stamped(leaderless, NOW + age * NS)[0].severity for age in (0, 5, 20)] == [WARNING, WARNING, FAULT]
+
+
+def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
+    web = make.service(task=make.template(constraints=["node.hostname==host-n2"]))
+    lost = make.task(web, on="n2", desired=TaskState.SHUTDOWN, created=NOW_S - 100)
+    waits = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S - 30), err="no suitable node")
+    for state, keys in ((NodeState.DOWN, ["node-down/n2"]), (NodeState.READY, [f"missing-tasks/{web.id}"])):
+        store = view(web, make.node("n1"), make.node("n2", state=state), lost, waits)
+        found = grouped(store, judge(store, [web], Observations("n1"), NOW))
+        assert [each.key for each in found] == keys
+        assert flattened(found)[-1].what == "web is missing 1 task"
