@@ -10,10 +10,12 @@ import contextlib
 import os
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
@@ -24,6 +26,8 @@ from api.errors import NotFound
 IDLE_S: Final = 60
 """After that, the master of a killed command exits."""
 EXIT_S: Final = 2.0
+_SESSION_LIMIT: Final = ("mux_client_request_session", "ControlSocket ")
+"""Above the server's MaxSessions, ssh prints these lines and logs in again."""
 
 
 class SshTransport:
@@ -54,16 +58,19 @@ class SshTransport:
             self._processes = [each for each in self._processes if each.poll() is None]
             if not self._processes:
                 errors.truncate(0)
-            self._processes.append(
-                subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors)
-            )
+            with _without_interrupts():
+                self._processes.append(
+                    subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors)
+                )
         return ours
 
     def failure(self) -> str:
         """What ssh, or the remote command, has printed."""
         with contextlib.suppress(subprocess.TimeoutExpired, IndexError):
             self._processes[-1].wait(0.2)
-        return " ".join(self._errors.read_text(errors="replace")[-2000:].split()) if self._errors.exists() else ""
+        lines = self._errors.read_text(errors="replace").splitlines() if self._errors.exists() else []
+        distinct = dict.fromkeys(each for each in lines if not each.startswith(_SESSION_LIMIT))
+        return " ".join(" ".join(distinct).split())[-2000:]
 
     def environment(self, base: dict[str, str]) -> dict[str, str]:
         wrapper = self._directory / "bin/ssh"
@@ -79,9 +86,24 @@ class SshTransport:
                 command = [*self._ssh, "-O", "exit", *self._destination]
                 subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=EXIT_S, check=False)
         for process in self._processes:
+            process.terminate()  # at a password prompt, ssh then restores the terminal
+        for process in self._processes:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(EXIT_S)
             process.kill()
             process.wait()
         shutil.rmtree(self._directory, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def _without_interrupts() -> Iterator[None]:
+    """A child inherits the mask. Ctrl-C reaches ssh too, which must stay for the command's clean-up. It cannot have
+    its own session, because it may ask for a password."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def _host_of(netloc: str) -> str:

@@ -85,11 +85,15 @@ def config_directory(environment: Mapping[str, str] = os.environ) -> Path:
 
 
 def docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]:
-    """The docker CLI's config.json; empty if it is missing or invalid, as for the docker CLI."""
+    """The docker CLI's config.json; empty if there is none. Raises InvalidArgument if it is damaged, because it may
+    name another swarm."""
+    path = config_directory(environment) / "config.json"
     try:
-        return msgspec.json.decode((config_directory(environment) / "config.json").read_bytes(), type=dict[str, Any])
-    except (OSError, msgspec.DecodeError):
+        return msgspec.json.decode(path.read_bytes().strip() or b"{}", type=dict[str, Any])
+    except OSError:
         return {}
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"cannot read {path}: {error}") from None
 
 
 def _of_context(name: str, config: Path) -> Target:

@@ -19,6 +19,9 @@ from cli.swarm.connection import connect
 from cli.swarm.oneoff.terminal import exiting_on_signals
 from cli.swarm.services import add_task_arguments, running_task
 
+CONNECTS_AT_ONCE = 4
+"""Beyond 10 connections, each needs an SSH login, and by default sshd drops some of more than 10 unfinished logins."""
+
 
 def main(words: Sequence[str]) -> str:
     """Runs until Ctrl-C."""
@@ -67,11 +70,14 @@ class _Forwarder:
         self._client, self._given, self._port = client, given, port
         self._task = running_task(client, given).id
         self._lock = threading.Lock()
+        self._turns = threading.Semaphore(CONNECTS_AT_ONCE)
 
     def serve(self, local: socket.socket) -> None:
         with local:
             try:
-                with self._connect() as remote:
+                with self._turns:
+                    remote = self._connect()
+                with remote:
                     local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     _splice(local, remote)
             except ShoalError as error:

@@ -70,11 +70,12 @@ class Laptop:
 
     @contextlib.contextmanager
     def started(self, *words):
-        with subprocess.Popen([*self.inside, SHOAL, *words], stdout=subprocess.PIPE, **self.options) as process:
+        command = [*self.inside, "env", "--default-signal=INT", SHOAL, *words]  # a background job ignores SIGINT
+        with subprocess.Popen(command, stdout=subprocess.PIPE, process_group=0, **self.options) as process:
             try:
                 yield process
             finally:
-                process.send_signal(signal.SIGINT)
+                os.killpg(process.pid, signal.SIGINT)  # as a terminal does
         assert process.returncode == 130
 
 
@@ -161,6 +162,12 @@ def test_a_canary_is_promoted(laptop):
     laptop.run("promote", "shop_web")
     until(lambda: finished() or None, timeout_s=60, what="the rollout")
     assert versions() == ["two", "two"]
+
+
+def test_ctrl_c_stops_a_one_off_command(laptop):
+    with laptop.started("run", "shop_web", "--", "sh", "-c", "echo up; sleep 1d") as running:
+        assert running.stdout.readline() == b"up\n"
+    assert [each for each in laptop.api.ok("GET", "/services") if "-run-" in each["Spec"]["Name"]] == []
 
 
 def test_a_volume_is_restored(laptop, tmp_path):

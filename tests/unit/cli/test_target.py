@@ -69,3 +69,9 @@ def test_a_host_command_says_that_it_ignores_a_remote_target(tmp_path, monkeypat
     assert "not on ssh://production" in capsys.readouterr().err
     assert main(["-H", "ssh://production", "recover"]) == 1
     assert "acts on this host" in capsys.readouterr().err
+
+
+def test_a_damaged_configuration_does_not_select_this_host(tmp_path):
+    (tmp_path / "config.json").write_text('{"currentContext": "other",')
+    with pytest.raises(InvalidArgument, match=r"config\.json"):
+        resolve(environment={"DOCKER_CONFIG": str(tmp_path)})
