@@ -206,6 +206,8 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
     _check_together(found)
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
     trusted = {header: None for each in found for header in each.policy.identity_headers}
+    if any(each.policy.forward_auth for each in found):
+        trusted |= dict.fromkeys(httppolicy.IDENTITY_HEADERS)
     return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
 
 

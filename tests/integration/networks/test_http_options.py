@@ -8,6 +8,7 @@ import json
 import os
 import signal
 import socket
+import uuid
 from pathlib import Path
 from typing import Any
 
@@ -89,25 +90,45 @@ def test_each_request_is_logged_once_with_its_task_and_reason(run: Run) -> None:
         await node.curl(f"{URL}/a?token=1", "-A", 'caf\u00e9\t"1"')
         await statuses(node, "/quiet")
         await node.curl("http://shop.test/.well-known/shoal/health")
-        for url in ("/b", "/crash", "/closed", "/small"):
+        for url in ("/b", "/closed", "/small"):
             await node.curl(URL + url, "-d", "a=1")
         for url in ("http://empty.test/", "http://other.test/", "http://shop.test/", "https://other.test/"):
             await node.curl(url)
-        entries = await logged(node, 9)
-        assert [(e.service_id, e.method, e.path, e.status, e.task, e.reason) for e in entries[:8]] == [
+        entries = await logged(node, 8)
+        assert [(e.service_id, e.method, e.path, e.status, e.task, e.reason) for e in entries[:7]] == [
             ("shop", "GET", "/a", 200, "shop.2", ""),
             ("shop", "POST", "/b", 200, "shop.2", ""),
-            ("shop", "POST", "/crash", 502, "shop.2", "the task closed the connection without a response"),
             ("shop", "POST", "/closed", 503, "shop.2", "no task accepted the connection"),
             ("shop", "POST", "/small", 413, "", "the body exceeds the limit"),
             ("empty", "GET", "/", 503, "", "no task is running and healthy"),
             ("", "GET", "/", 404, "", "no route for this host and path"),
             ("shop", "GET", "/", 308, "", "redirected to HTTPS"),
         ]
-        assert "handshake" in entries[8].reason
+        assert "handshake" in entries[7].reason
         assert {each.client for each in entries} == {"127.0.0.1"}
         assert (entries[0].host, entries[0].user_agent, entries[0].sent_bytes > 0) == ("shop.test", 'café\t"1"', True)
         assert [each.path for each in await logged(node, 1, service_ids=["empty"])] == ["/"]
+
+    run(test)
+
+
+def test_a_post_without_a_response_is_logged_once(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async def never(request: web.BaseRequest) -> web.Response:
+            await node.release.wait()
+            return web.Response()
+
+        await node.apply(await labelled({"route.slow.path": "/slow", "route.slow.port": "81"}, 2))
+        await node.curl(f"{URL}/{{a,crash}}", "-d", "a=1")  # the second request reuses the connection to the task
+        async with node.serving(2, never, 81):
+            await node.curl(f"{URL}/slow", "-d", "a=1", "-m", "1")
+            node.release.set()
+            await logged(node, 3)
+        await node.curl(f"{URL}/last")
+        await until(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/last")
+        entries = await logged(node, 4)
+        assert [each.path for each in entries] == ["/a", "/crash", "/slow", "/last"]
+        assert (entries[1].status, entries[1].reason) == (502, "the task closed the connection without a response")
 
     run(test)
 
@@ -116,7 +137,7 @@ def test_the_log_has_the_requests_during_a_restart_of_the_daemon_and_can_be_turn
     async def test(node: Node) -> None:
         await shop(node, {})
         await node.curl(f"{URL}/[1-100]")
-        await logged(node, 1)
+        await logged(node, 100)
         await node.proxy.close()
         await node.curl(f"{URL}/[101-600]")
         with socket.socket(socket.AF_UNIX) as probe, contextlib.chdir(node.directory / config.CHROOT):
@@ -126,7 +147,8 @@ def test_the_log_has_the_requests_during_a_restart_of_the_daemon_and_can_be_turn
         await until(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/600")
         rest = node.access_log.read(AccessQuery())
         numbers = sorted(int(each.path[1:]) for each in rest.entries)
-        assert [each for each in numbers if each != 101] == [*range(1, 101), *range(102, 601)]  # 3.0 loses one line
+        assert numbers == [*range(1, 101), *range(numbers[100], 601)]
+        assert numbers[100] < 200, "HAProxy loses only the lines that it sends before it notices the closed connection"
         await shop(node, {}, access_log=False)
         assert await statuses(node, "/off") == {200}
         await shop(node, {})
@@ -244,6 +266,18 @@ def test_a_protected_prefix_is_not_reached_through_a_stripped_one(run: Run) -> N
             assert await statuses(node, "/", "--request-target", target) == {400}, target
         assert node.received == []
         assert await statuses(node, "/app/a/admin") == await statuses(node, "/admin/a", *ANN) == {200}
+
+    run(test)
+
+
+def test_a_prefix_that_a_wildcard_protects_is_not_reached_through_an_exact_name(run: Run) -> None:
+    labels = {"host": "*.shop.test", "tls": "off", "route.a.path": "/admin", "route.a.basic-auth": "secret:users"}
+
+    async def test(node: Node) -> None:
+        await node.apply(await labelled(labels | {"route.vip.host": "vip.shop.test"}, 2))
+        assert await node.task_of("http://vip.shop.test/") == 2
+        assert await node.task_of("http://other.shop.test/admin/a") == 401
+        assert await node.task_of("http://vip.shop.test/admin/a") == 400
 
     run(test)
 
@@ -373,6 +407,14 @@ def test_each_route_of_a_service_has_its_port_and_survives_a_crash(run: Run) -> 
 
 
 def test_limits_for_the_rate_and_the_body(run: Run, tmp_path: Path) -> None:
+    async def upload(node: Node, url: str, *options: str) -> int:
+        """The status. With HAProxy 2.6, a client that is still sending can miss it, so the log has to tell."""
+        name = uuid.uuid4().hex
+        if status := await node.status(url, "-T", "upload", "-A", name, *options):
+            return status
+        await until(lambda: any(each.user_agent == name for each in node.access_log.read(AccessQuery()).entries))
+        return next(each.status for each in await logged(node, 1) if each.user_agent == name)
+
     async def test(node: Node) -> None:
         await shop(node, {"body-limit": "1k", "route.slow.path": "/slow", "route.slow.rate-limit": "6/h"})
         assert await statuses(node, "/slow") == {200}
@@ -384,9 +426,9 @@ def test_limits_for_the_rate_and_the_body(run: Run, tmp_path: Path) -> None:
             methods = ("PUT", "GET") if size < 2000 else ("PUT",)
             for options in ((protocol, "-X", method) for protocol, *_ in REQUESTS[::2] for method in methods):
                 node.received.clear()
-                assert await node.status(f"{URL}/size", "-T", "upload", *options) == status
+                assert await upload(node, f"{URL}/size", *options) == status, (size, options)
                 if size:
-                    assert await node.status(URL, "-T", "upload", "-HTransfer-Encoding: chunked", *options) == 411
+                    assert await upload(node, URL, "-HTransfer-Encoding: chunked", *options) == 411
                 assert len(node.received) == (status == 200)
         assert await statuses(node, "/", "-X", "DELETE") == {200}
         host = {"headers": {"Host": "shop.test"}, "server_hostname": "shop.test"}

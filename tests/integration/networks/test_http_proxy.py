@@ -289,7 +289,10 @@ def test_a_trusted_proxy_names_the_client_and_its_protocol(run: Run) -> None:
             assert await real_ip(node, method, "198.51.100.9, 192.0.2.1") == ["192.0.2.1"]
             assert await real_ip(node, method, "198.51.100.9, 2001:db8::1, 10.0.0.2, 10.0.0.1") == ["2001:db8::1"]
             assert await real_ip(node, method, "10.0.0.1") == ["10.0.0.1"]
-            assert await real_ip(node, method, "unknown") == ["127.0.0.1"]
+            assert await real_ip(node, method, "192.0.2.1, [2001:db8::1]:4711, 10.0.0.1") == ["2001:db8::1"]
+            assert await real_ip(node, method, "192.0.2.1, 192.0.2.2:4711") == ["192.0.2.2"]
+            for entries in ("unknown", "192.0.2.1, unknown", "192.0.2.1, [x], 10.0.0.1"):
+                assert await real_ip(node, method, entries) == ["0.0.0.0"]
         await node.proxy.apply(None)
         await node.apply(shop)
         assert await node.task_of("http://shop.test/", **{"X-Forwarded-Proto": "https"}) == 308

@@ -134,7 +134,7 @@ frontend web
 {use_route}
 
 backend once
-  http-request set-log-level silent
+  http-response set-log-level silent
   option http-server-close
   http-reuse never
   retry-on conn-failure
@@ -348,10 +348,15 @@ def _frontend(
 
 
 def _real_ip(trusted: str) -> Iterator[str]:
-    """The client is the last address in X-Forwarded-For that is not a trusted proxy. A client can forge the others."""
+    """The client is the last entry in X-Forwarded-For that is not a trusted proxy. A client can forge the others.
+    An entry that is no address counts as 0.0.0.0. `hdr_ip` does not read an IPv6 address in brackets."""
     yield f"  acl behind_proxy var(req.client) -m ip {trusted}"
     yield "  http-request set-var(req.client) src"
     for hop in range(1, TRUSTED_HOPS_MAX + 1):
-        yield f"  http-request set-var(req.client) req.hdr_ip(x-forwarded-for,-{hop}) if behind_proxy"
+        entry, address = f"req.hdr(x-forwarded-for,-{hop})", f"req.hdr_ip(x-forwarded-for,-{hop})"
+        yield f"  http-request set-var(req.hop) ipv4(0.0.0.0) if behind_proxy {{ {entry} -m found }}"
+        yield f"  http-request set-var(req.hop) {entry},field(2,[),field(1,]),ipmask(32,128) if behind_proxy"
+        yield f"  http-request set-var(req.hop) {address} if behind_proxy"
+        yield "  http-request set-var(req.client) var(req.hop)"
     yield "  http-request del-header '^x[-_]real[-_]ip$' -m reg if forwarded"
     yield "  http-request add-header X-Real-IP %[var(req.client)] if forwarded"

@@ -88,7 +88,8 @@ def derive(
     unstripped: dict[str, set[str]] = {}
     for claim in claims:
         for host in claim.hosts if (claim.route.policy or NO_POLICY).controls_access else ():
-            protected.setdefault(host, set()).update(claim.paths)
+            for name in _covered(host, claim.service):
+                protected.setdefault(name, set()).update(claim.paths)
             if not (claim.route.policy or NO_POLICY).strip_prefix:
                 unstripped.setdefault(claim.service.id, set()).update(claim.paths)
     for claim in sorted(claims, key=_precedence):
@@ -105,6 +106,12 @@ def derive(
 def _claim(service: OverlayService, route: HttpRoute) -> _Claim:
     hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
     return _Claim(service, route, hosts, [path for path in route.paths if PATH_PATTERN.fullmatch(path)])
+
+
+def _covered(host: str, service: OverlayService) -> list[str]:
+    """The host, and those of the service's exact names that it matches as a wildcard. They reach the same tasks."""
+    names = service.http.hosts if service.http is not None and host.startswith("*.") else ()
+    return [host, *(each for each in names if each.partition(".")[2] == host[2:])]
 
 
 def _precedence(claim: _Claim) -> tuple[bool, int, str]:

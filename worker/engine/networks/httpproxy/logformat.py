@@ -25,6 +25,8 @@ CONNECTION: Final = r"\t".join((_TIME, "-", "%ci", "%ST", "0", "0", "%ts", "-", 
 """For what fails before it is a request: a TLS handshake, or invalid HTTP."""
 
 _SERVER: Final = re.compile(rb"\t[0-9a-f]{16}\t")
+_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].\tonce\t.*\n", re.MULTILINE)
+"""The first frontend logs a request that gets no response from `once`. If the client has left, both log it."""
 _REASONS: Final = {
     "route": "no route for this host and path",
     "path": "the path is ambiguous, or has a .. segment",
@@ -65,6 +67,8 @@ _STATES: Final = {
 
 def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
     """`names`: by server name, both between tabs."""
+    if b"\tonce\t" in lines:
+        lines = _CLOSED_TWICE.sub(b"", lines).replace(b"\tonce\t-\t", b"\t-\t-\t")
     return _SERVER.sub(lambda found: names.get(found[0], found[0]), lines)
 
 

@@ -25,7 +25,7 @@ CHECKS_MAX: Final = 30
 COMPRESSED_TYPES: Final = (
     "text/html text/plain text/css text/csv text/xml text/javascript text/markdown image/svg+xml application/json "
     "application/javascript application/xml application/xhtml+xml application/rss+xml application/atom+xml "
-    "application/ld+json application/manifest+json application/wasm"
+    "application/ld+json application/problem+json application/manifest+json application/wasm"
 )
 """Not `text/event-stream`, and nothing that is compressed already."""
 DEFAULT_PAGE: Final = (
