@@ -63,6 +63,8 @@ class SwarmVolume(Api, kw_only=True):
     """Bytes; -1 if unknown."""
     slots: list[str] = []
     """The users among services: `db.1`."""
+    writers: list[str] = []
+    """The running containers that can write to it, and are no tasks."""
     status: str = ""
     """A short sentence on anything unusual."""
     backup: BackupView | None = None

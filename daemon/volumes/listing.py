@@ -25,7 +25,12 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
     """`inventories`: of the nodes that answered. For the others, the volumes that the store knows are listed."""
     rows = {
         (node_id, each.name): SwarmVolume(
-            name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver, size=each.size
+            name=each.name,
+            node_id=node_id,
+            node=node_name(view, node_id),
+            driver=each.driver,
+            size=each.size,
+            writers=each.writers,
         )
         for node_id, volumes in inventories.items()
         for each in volumes

@@ -8,11 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from api.errors import Internal, ShoalError, Upstream
+from api.types.container import TASK_ID_LABEL
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
 from worker.volumes import directories
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumes, container_name
 from worker.volumes.restores import Restores
 
 log = logging.getLogger(__name__)
@@ -69,6 +70,10 @@ class NodeVolumes:
             async with asyncio.timeout(SIZES_S):
                 for record in sorted(records, key=lambda each: each.anonymous) if sizes else ():
                     measured[record.name] = await self.local.size(record)
+        writers: dict[str | None, list[str]] = {}
+        for user in await self.local.users([record.name for record in records if record.holders]):
+            for mount in user.mounts if TASK_ID_LABEL not in user.labels else ():
+                writers.setdefault(mount.name, []).extend([container_name(user)] * mount.rw)
         return [
             VolumeInfo(
                 name=record.name,
@@ -76,6 +81,7 @@ class NodeVolumes:
                 size=measured.get(record.name, -1),
                 driver=record.driver,
                 containers=len(record.holders),
+                writers=writers.get(record.name, []),
             )
             for record in records
         ]

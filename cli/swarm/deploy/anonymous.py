@@ -4,30 +4,44 @@ while a swarm gives each task new ones."""
 from __future__ import annotations
 
 import hashlib
+import json
 import posixpath
 import re
 from collections.abc import Iterator
+from typing import Final
 
 from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound, ShoalError
-from api.types.container import ContainerBrief
+from api.types.base import Api
+from api.types.container import ContainerBrief, MountPoint
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from cli.swarm.deploy import images
-from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data
+from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.services import tasks_of
 
+_COMPOSE: Final = "com.docker.compose"
+_GENERATED_NAME: Final = re.compile(r"[0-9a-f]{64}")
 
-def keep(client: Client, service: StackService, current: Deployed | None) -> Iterator[str]:
-    """Changes the service's spec, whose image must be pinned. Yields notes for the user."""
+
+class _Container(Api, kw_only=True):
+    names: list[str]
+    labels: dict[str, str]
+    mounts: list[MountPoint]
+
+
+def keep(client: Client, service: StackService, current: Deployed | None, last: ServiceSpec | None) -> Iterator[str]:
+    """Changes the service's spec, whose image must be pinned. Yields notes for the user. `last`: its newest spec in
+    the stack's history."""
     spec = service.spec
     if spec.mode.is_job:
         return
     declared = {_path(each.target): each for each in _mounts(spec)}
-    named = {_path(each.target): each.source for each in _mounts(current.spec) if _is_kept(each)} if current else {}
+    before = current.spec if current is not None else last
+    named = {_path(each.target): each.source for each in _mounts(before) if _is_kept(each)} if before else {}
     in_use = _in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     if current is None or _may_differ(current.spec, spec):
@@ -39,6 +53,8 @@ def keep(client: Client, service: StackService, current: Deployed | None) -> Ite
     copied = {_path(each.file.name) for each in spec.task_template.container_spec.secrets if each.file is not None}
     paths = {path for path in paths - declared.keys() - copied if holds_data(path) and path not in ("/tmp", "/var/tmp")}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
+    if before is None and (paths or anonymous):
+        service.risks += _left_in_compose(client, spec, paths | anonymous)
     kept = {}
     for path in sorted(paths | anonymous):
         if path in named:
@@ -57,6 +73,20 @@ def keep(client: Client, service: StackService, current: Deployed | None) -> Ite
         container = replace(task.container_spec, mounts=list(mounts.values()))
         service.spec = replace(spec, task_template=replace(task, container_spec=container))
         service.spec = with_data(service)
+
+
+def _left_in_compose(client: Client, spec: ServiceSpec, paths: set[str]) -> Iterator[str]:
+    """Only Compose's container says which anonymous volume belongs to the service."""
+    stack = spec.labels[STACK]
+    filters = json.dumps({"label": [f"{_COMPOSE}.project={stack}"]})
+    for container in client.get("/containers/json", list[_Container], all=True, filters=filters):
+        if service_name(stack, container.labels.get(f"{_COMPOSE}.service", "")) == spec.name:
+            for mount in container.mounts:
+                if _path(mount.destination) in paths and _GENERATED_NAME.fullmatch(mount.name or ""):
+                    yield (
+                        f"container {container.names[0].lstrip('/')} has {mount.destination} in the anonymous volume "
+                        f"{mount.name}. To keep the data, mount it as an external volume before docker compose down"
+                    )
 
 
 def _in_use(client: Client, current: Deployed) -> dict[str, str] | None:

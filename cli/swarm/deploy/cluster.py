@@ -12,7 +12,7 @@ from api.types.swarm import NodeSpec
 from api.types.swarm_views import NodeView
 from api.types.volumeviews import PathsBody, SwarmVolumes
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.placement import Cluster, volume_names
+from cli.swarm.deploy.placement import Cluster, changed_paths, volume_names
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.services import tasks_of
 
@@ -21,7 +21,9 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     volumes = SwarmVolumes(volumes=[])
     if any(volume_names(each.spec, 1) for each in stack.services):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
-    directories = _directories(client, sorted({path for each in stack.services for path in each.directories}))
+    paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
+    paths.update(*(pair for each in stack.services for pair in changed_paths(each.spec, current.get(each.spec.name))))
+    directories = _directories(client, sorted(paths))
     return Cluster(
         this_node=this_node,
         nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from functools import partial
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument
+from api.errors import Cancelled, InvalidArgument, NotSupported
 from api.types.stacks import RevisionBody
+from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from cli import output
 from cli.parser import STACK, Parser
@@ -20,7 +21,7 @@ from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
-from cli.swarm.deploy.lock import locked, managers_are_upgraded
+from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded
 from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Json, services_of
@@ -91,10 +92,11 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             current = services_of(client, name)
             if not current and given.name in config["services"]:
                 output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
+            last = _last_specs(client, name) if chosen - current.keys() else {}
             for service in stack.services:
                 before = current.get(service.spec.name)
                 deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
-                deployment.notes += anonymous.keep(client, service, before)
+                deployment.notes += anonymous.keep(client, service, before, last.get(service.spec.name))
                 deployment.notes += [f"{service.spec.name}: {RESTARTED}"] * (service.may_be_one_shot and not before)
             orphans = _orphans(project, name, current.keys() - {service_name(name, key) for key in config["services"]})
             deployment.notes += [
@@ -102,6 +104,15 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             ]
             changes = deployment.plan(stack, current, orphans if given.prune else [])
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
+
+
+def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:
+    """By name, also of services that have been removed."""
+    try:
+        revisions = history_of(client, stack).revisions
+    except NotSupported:
+        return {}
+    return {spec.name: spec for each in sorted(revisions, key=lambda each: each.number) for spec in each.services}
 
 
 def _orphans(project: Project, stack: str, others: set[str]) -> list[str]:

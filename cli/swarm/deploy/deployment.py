@@ -102,8 +102,8 @@ class Deployment:
             raise refusal(
                 ", because these services might start without their data",
                 placer.risks,
-                "Choose a copy with deploy.placement.constraints, remove the other copies, or pass "
-                "--allow-empty-volumes. For a path on shared storage, set the label shoal.volumes: prefer",
+                "Among several copies, choose one with deploy.placement.constraints. For a path on shared storage, "
+                "set the label shoal.volumes: prefer. To deploy anyway, pass --allow-empty-volumes",
             )
         self.notes += [f"{each} (ignored)" for each in placer.risks]
 

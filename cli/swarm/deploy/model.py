@@ -85,6 +85,11 @@ class StackService(msgspec.Struct, kw_only=True):
     """It bind-mounts a path of the project, which only this node has."""
     directories: list[str] = []
     """The other paths of a node in which it keeps data."""
+    read_directories: list[str] = []
+    """The paths of a node that it only reads."""
+    external_volumes: list[str] = []
+    risks: list[str] = []
+    """Why it might start without its data, wherever it runs."""
     shared_volume: str = ""
     """A local volume that another service also mounts."""
 

@@ -34,6 +34,8 @@ class Mounts:
         self.configs: list[ConfigReference] = []
         self.needs_project = False
         self.directories: list[str] = []
+        self.read_directories: list[str] = []
+        self.external_volumes: list[str] = []
         kinds = {"volume": self._volume, "bind": self._bind, "tmpfs": self._tmpfs}
         for entry in service.sections("volumes"):
             entry.get("consistency")  # has an effect on macOS only
@@ -58,7 +60,9 @@ class Mounts:
         if mount.source:
             declared = self._document.section_of("volumes", mount.source)
             name = declared.text("name", mount.source)
-            if not declared.get("external"):
+            if declared.get("external"):
+                self.external_volumes.append(name)
+            else:
                 labels |= declared.pairs("labels") | {STACK: self._stack}
             if "driver" in declared or "driver_opts" in declared:
                 driver = Driver(name=declared.text("driver", "local"), options=declared.pairs("driver_opts"))
@@ -95,7 +99,8 @@ class Mounts:
     def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
         """Records what a path of a host means for the placement. Returns False if it is refused."""
         if not self._workstation.is_project_path(path):
-            self.directories += [path] if holds_data(path) and not mount.read_only else []
+            if holds_data(path):
+                (self.read_directories if mount.read_only else self.directories).append(path)
         elif self._workstation.is_manager:
             self.needs_project = True
         else:

@@ -52,6 +52,12 @@ def volume_names(spec: ServiceSpec, replicas: int) -> set[str]:
     return names
 
 
+def changed_paths(spec: ServiceSpec, current: Deployed | None) -> list[tuple[str, str]]:
+    """The old and the new source of each writable bind mount that gets another one."""
+    before = _written_paths(current.spec) if current is not None else {}
+    return [(before[key], path) for key, path in _written_paths(spec).items() if before.get(key, path) != path]
+
+
 class Placer:
     def __init__(self, stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> None:
         self._stack, self._current, self._cluster = stack, current, cluster
@@ -67,10 +73,53 @@ class Placer:
         for group in self._groups():
             self._place(group)
         for service in self._stack.services:
+            for path in service.read_directories:
+                self._place_reader(service, path)
             self._check_replicas(service)
+            self._check_sources(service)
             workers = [node for node in self._eligible([service]) if self._cluster.nodes[node].role != "manager"]
             if workers and not service.spec.mode.on_each_node and any(map(_is_engine_socket, _binds(service.spec))):
                 self._note(service, "on a worker, the engine's socket shows only that node. Add node.role==manager")
+
+    def _place_reader(self, service: StackService, path: str) -> None:
+        """A node without the path would mount an empty directory."""
+        allowed = self._homes(service) or self._eligible([service])
+        writers = [each for each in self._stack.services if path in each.directories and _stays(each.spec)]
+        nodes = self._directory(path, [service]).union(*(self._homes(each) for each in writers))
+        nodes = nodes or {node for each in writers for node in self._eligible([each])}
+        if self._cluster.unsearched:
+            nodes = set(self._pinned(service)) or allowed
+        if not nodes or allowed <= nodes:
+            return
+        where, current = f"the directory {path} is on {self._names(nodes)}", self._current.get(service.spec.name)
+        if len(nodes & allowed) == 1 and not service.spec.mode.on_each_node:
+            _constrain(service, *(nodes & allowed))
+            self._note(service, f"runs only on node {self._names(nodes & allowed)}, for the directory {path}")
+        elif nodes & allowed or (current is not None and path in _binds(current.spec)):
+            self._note(service, f"{where}, and is empty on other nodes")
+        else:
+            self._risk([service], f"{where}, where the service cannot run")
+
+    def _check_sources(self, service: StackService) -> None:
+        current, cluster = self._current.get(service.spec.name), self._cluster
+        risks = list(service.risks)
+        used = volume_names(current.spec, replicas_of(current.spec, current)) if current is not None else set()
+        for name in sorted(self._volumes([service]) - used):
+            rows = [row for row in cluster.volumes if row.name == name]
+            if not rows and name in service.external_volumes:
+                risks.append(f"no node has the external volume {name}. Create it with docker volume create")
+            if _writes(service.spec, name):
+                risks += (
+                    f"container {each} on {row.node} still writes to volume {name}. Stop it first"
+                    for row in rows
+                    for each in row.writers
+                )
+        filled = {row.name for row in cluster.directories}
+        for old, new in changed_paths(service.spec, current):
+            if old in filled and new not in filled:
+                risks.append(f"its data is in {old}, but it would mount {new}, which is empty")
+        for text in risks:
+            self._risk([service], text)
 
     def _check_replicas(self, service: StackService) -> None:
         """Under Compose, all replicas share a volume."""
@@ -265,6 +314,16 @@ def _stays(spec: ServiceSpec) -> bool:
 
 def _binds(spec: ServiceSpec) -> set[str]:
     return {mount.source for mount in spec.task_template.container_spec.mounts if mount.type == "bind"}
+
+
+def _written_paths(spec: ServiceSpec) -> dict[str, str]:
+    """By path in the container."""
+    mounts = spec.task_template.container_spec.mounts
+    return {each.target: each.source for each in mounts if each.type == "bind" and not each.read_only}
+
+
+def _writes(spec: ServiceSpec, volume: str) -> bool:
+    return any(each.source == volume and not each.read_only for each in spec.task_template.container_spec.mounts)
 
 
 def _constraints(spec: ServiceSpec) -> list[str]:

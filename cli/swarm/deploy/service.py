@@ -111,6 +111,8 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         has_order="order" in deploy.section("update_config"),
         needs_project=mounts.needs_project,
         directories=mounts.directories,
+        read_directories=mounts.read_directories,
+        external_volumes=mounts.external_volumes,
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import select
 import signal
 import subprocess
@@ -160,6 +161,32 @@ def test_anonymous_volumes_survive_an_update(project: Project, earlier_command: 
     project.deploy(stack)
     assert in_task("echo $A; cat /data/a /db/b; true").split() == ["two", "1", "2"]
     assert "nothing would change" in project.deploy("--dry-run", stack)
+    project.docker("stack", "rm", stack)
+    until(lambda: not project.docker("ps", "-qaf", f"name={stack}_app"), timeout_s=60, what="no task is left")
+    project.deploy(stack)
+    assert in_task("cat /data/a /db/b; true").split() == ["1", "2"]
+
+
+def test_the_data_of_a_running_compose_project_is_not_left_behind_or_shared(project: Project) -> None:
+    text = SLEEPER + "    volumes: [/old, 'named:/named']\nvolumes: {named: }\n"
+    project.write({"compose.yaml": text})
+    labels = ("-l", "com.docker.compose.project=left", "-l", "com.docker.compose.service=app")
+    mounts = ("-v", "/old", "-v", "left_named:/named")
+    project.docker("run", "-d", "--name", "left-app-1", *labels, *mounts, "busybox", "sleep", "1d")
+    (volume,) = re.findall(
+        r"[0-9a-f]{64}", project.docker("inspect", "-f", "{{range .Mounts}}{{.Name}} {{end}}", "left-app-1")
+    )
+    refused = project.deploy("left", status=1)
+    assert f"left-app-1 has /old in the anonymous volume {volume}" in refused
+    assert "still writes to volume left_named" in refused
+    project.docker("exec", "left-app-1", "sh", "-c", "echo kept >/old/a")
+    project.docker("rm", "-f", "left-app-1")
+    project.replace("compose.yaml", "[/old,", "['old:/old',")
+    project.replace("compose.yaml", "{named: }", "{named: , old: {external: true, name: typo}}")
+    assert "no node has the external volume typo" in project.deploy("left", status=1)
+    project.replace("compose.yaml", "typo", f"'{volume}'")
+    project.deploy("left")
+    assert project.docker("exec", project.docker("ps", "-qf", "name=left_app").strip(), "cat", "/old/a") == "kept\n"
 
 
 @pytest.mark.thorough

@@ -153,3 +153,28 @@ def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
     placer = Placer(stack_of({"db": mounting("v", replicas=2)}), {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
     placer.place()
     assert [note.partition(".")[0] for note in placer.notes] == ["s_db: each node has its own volume v"]
+
+
+def reading(path: str, **keys: Any) -> dict[str, Any]:
+    service = mounting(path, **keys)
+    service["volumes"][0]["read_only"] = True
+    return service
+
+
+def test_a_reader_runs_where_the_files_are() -> None:
+    web, on_w1 = {"web": reading("/media", replicas=3)}, [copy("/media", "w1")]
+    assert placed(web) == placed(web, directories=[copy("/media", each) for each in NODES]) == {}
+    assert placed(web, directories=on_w1) == {"s_web": "w1"}
+    assert "cannot run" in placed({"web": reading("/media", on="node.role==manager")}, directories=on_w1)[0]
+    assert placed(web | {"app": mounting("/media")}) == {"s_web": "m1", "s_app": "m1"}
+    assert placed(web, directories=on_w1, unsearched=["w2: timeout"]) == {}
+    pinned = {"web": reading("/media", on="node.id==w1")}
+    assert placed(web, before=pinned, unsearched=["w1: timeout"]) == {"s_web": "w1"}
+
+
+def test_a_bind_mount_does_not_change_to_an_empty_path() -> None:
+    before, after = mounting("/p/1/data"), mounting("/p/1/data")
+    after["volumes"][0]["source"] = "/p/2/data"
+    facts = {"before": {"db": before}, "homes": {"s_db": {"m1"}}}
+    assert "data is in /p/1/data" in placed({"db": after}, directories=[copy("/p/1/data", "m1")], **facts)[0]
+    assert placed({"db": after}, directories=[copy("/p/2/data", "m1")], **facts) == {"s_db": "m1"}
