@@ -28,6 +28,7 @@ nav:
       - history.md
       - swarm-wide.md
       - access.md
+      - audit.md
       - disk-space.md
       - managers.md
       - plugins.md

@@ -13,6 +13,7 @@ from pathlib import Path
 from api.server.access.control import AccessControl
 from api.server.app import App
 from api.server.routers import (
+    audit,
     background,
     build,
     buildkit,
@@ -53,6 +54,7 @@ from base.clock import SystemClock
 from base.supervise import OnFailure
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
+from daemon.audit.log import AuditLog
 from daemon.background import Background
 from daemon.config.settings import Config
 from daemon.debug import Debug
@@ -99,7 +101,8 @@ class Daemon:
         self._config = config
         self._engine = Engine(config, clock, unix_path(config, sockets))
         self._settings = LiveSettings(config, read_config)
-        self._system = System(self._settings, self._engine, clock, lambda: self._swarm.info())
+        self._audit = AuditLog(config.data_root, self._engine.containers)
+        self._system = System(self._settings, self._engine, clock, lambda: self._swarm.info(), self._audit.problems)
         judges = config.authorization_plugins
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
@@ -122,6 +125,7 @@ class Daemon:
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
+                (self._audit.serve, "audit", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
@@ -165,6 +169,7 @@ class Daemon:
             *task_container.routes(self._swarm),
             *service_logs.routes(self._swarm),
             *history.routes(self._swarm, log_search),
+            *audit.routes(self._audit.read),
             *ui.routes(self._ui),
         ]
         new_app = partial(
@@ -173,7 +178,7 @@ class Daemon:
             cors_headers=config.api_cors_header,
             names=self._called,
             strict=True,
-            access=AccessControl(),
+            access=AccessControl(self._audit),
         )
         self._app, self._swarm_wide_app = new_app(routes), new_app(swarm_wide.routes(routes))
         self._app.authz = self._swarm_wide_app.authz = authz
@@ -194,6 +199,8 @@ class Daemon:
             stack.push_async_callback(self._volumes.close)
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
+            self._audit.start()
+            stack.push_async_callback(self._audit.close)
             stack.push_async_callback(self._app.close)
             stack.push_async_callback(self._swarm_wide_app.close)
             stack.push_async_callback(self._tunnel_api.close)

@@ -57,7 +57,16 @@ NETWORK_DRIVERS = ("bridge", "host", "macvlan", "null", "overlay")
 class System:
     """Satisfies `api.server.routers.system.SystemBackend`."""
 
-    def __init__(self, settings: LiveSettings, engine: Engine, clock: Clock, swarm: Callable[[], SwarmInfo]) -> None:
+    def __init__(
+        self,
+        settings: LiveSettings,
+        engine: Engine,
+        clock: Clock,
+        swarm: Callable[[], SwarmInfo],
+        problems: Callable[[], list[str]] = list,
+    ) -> None:
+        """`problems`: more warnings for `docker info`."""
+        self._problems = problems
         self._settings = settings
         self._config = config = settings.config
         self._engine = engine
@@ -179,7 +188,10 @@ class System:
             warnings=[
                 *_warnings(self._config, self._host),
                 *(swarm.warnings or ()),
-                *(f"WARNING: {text}" for text in (*self._settings.pending, *self.setting_problems())),
+                *(
+                    f"WARNING: {text}"
+                    for text in (*self._settings.pending, *self.setting_problems(), *self._problems())
+                ),
                 *(f"WARNING: {each.message}" for each in taskhealth.problems()),
             ],
             default_address_pools=[

@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 from yarl import URL
 
+from api.client import uiuser
 from api.client.responses import decode, error_of
 from api.errors import KIND_HEADER, Unavailable, Upstream
 
@@ -49,7 +50,7 @@ class AsyncClient:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """`path` without a version. Raises Unavailable when no daemon answers."""
         url = f"http://shoald/{VERSION}/{path}" + (f"?{query}" if query else "")
-        headers = {"Content-Type": "application/json"} if body else {}
+        headers = uiuser.headers() | ({"Content-Type": "application/json"} if body else {})
         try:
             # The browser has encoded the query already.
             response = await self._client.request(method, URL(url, encoded=True), data=body or None, headers=headers)
@@ -70,11 +71,12 @@ class AsyncClient:
     async def take_over(self, path: str, value: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """POST a JSON value and turn the connection into a byte stream. Raises Upstream if the daemon refuses."""
         body = msgspec.json.encode(value)
+        user = "".join(f"{name}: {text}\r\n" for name, text in uiuser.headers().items())
         reader, writer = await asyncio.open_unix_connection(self._socket, limit=HEAD_BYTES_MAX)
         try:
             head = (
                 f"POST /{VERSION}/{path} HTTP/1.1\r\nHost: shoald\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
-                f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
+                f"{user}Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
             )
             writer.write(head.encode() + body)
             response = await reader.readuntil(b"\r\n\r\n")

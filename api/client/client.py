@@ -13,6 +13,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from api.client import uiuser
 from api.client.responses import decode, error_of
 from api.client.target import Target
 from api.client.tls import CHUNK_BYTES
@@ -184,9 +185,10 @@ class Unreachable(Unavailable):
 
 
 def _encoded(body: object, headers: Headers | None) -> tuple[bytes | None, dict[str, str]]:
+    sent = {**uiuser.headers(), **(headers or {})}
     if body is None:
-        return None, dict(headers or {})
-    return msgspec.json.encode(body), {**(headers or {}), "Content-Type": "application/json"}
+        return None, sent
+    return msgspec.json.encode(body), sent | {"Content-Type": "application/json"}
 
 
 def _body(stream: socket.socket, headers: http.client.HTTPMessage) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -15,7 +16,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import base
+from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
+from api.types.audit import UI_USER_HEADER
 
 DEPLOY_S = 300.0
 WAIT_S = 140
@@ -99,6 +102,9 @@ def _run(
             os.chown(home, user, user)
         environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home} if foreign else dict(os.environ)
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
+        if foreign and (headers := uiuser.headers()):
+            environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
+            _configure_docker(Path(home, ".docker"), headers, user)
         with subprocess.Popen(
             command,
             env={**environment, **(variables or {}), "DOCKER_HOST": f"unix://{socket}", "DOCKER_CONTEXT": ""},
@@ -119,6 +125,14 @@ def _run(
     if process.returncode:
         raise InvalidArgument(errors.strip() or f"{name} exited with {process.returncode}")
     return output, errors
+
+
+def _configure_docker(directory: Path, headers: Mapping[str, str], user: int | None) -> None:
+    directory.mkdir()
+    (directory / "config.json").write_text(json.dumps({"HttpHeaders": headers}))
+    if user is not None:
+        for path in (directory, directory / "config.json"):
+            os.chown(path, user, user)
 
 
 def _wait(process: subprocess.Popen[str], name: str, cancelled: threading.Event | None) -> tuple[str, str]:

@@ -105,7 +105,7 @@ class App:
             strict: without TLS, clients have to use one of them (`origins.py`).
             access: without it, no client is identified, and all are administrators.
         """
-        self._router = Router(routes)
+        self._router = Router(routes if access is None else map(access.audited, routes))
         self._headers = {
             "Server": f"{server_name} (linux)",
             "Ostype": "linux",
@@ -211,6 +211,10 @@ class App:
             if self._access is None:
                 return await self._authorized(route, request, path)
             return await self._access.serve(request, route, partial(self._authorized, route, request, path))
+        except errors.Forbidden as error:
+            if self._access is not None:
+                self._access.denied(request, route, error)
+            raise
         finally:
             if self.observe is not None:
                 self.observe(request.method, route.path, time.perf_counter() - began)
@@ -231,7 +235,10 @@ class App:
         strict = self._strict and transport.get_extra_info("ssl_object") is None
         refused = origins.refusal(request.headers, allowed=self._origin, names=self._names, strict=strict)
         if refused:
-            raise errors.Forbidden(refused)
+            error = errors.Forbidden(refused)
+            if self._access is not None:
+                self._access.denied(request, None, error)
+            raise error
 
     async def _respond(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
         cancellable = route.cancellable

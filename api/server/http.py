@@ -12,6 +12,7 @@ from aiohttp import web
 
 from api.errors import Internal, InvalidArgument, NotSupported, ShoalError
 from api.server.access.identity import Role
+from api.server.access.notes import notes_of
 from api.server.connection import Connection
 from api.server.errormap import words_of
 from api.server.hijack import RawStream
@@ -127,7 +128,9 @@ async def body_of(request: web.Request) -> bytes:
 
 async def sent(request: web.Request) -> bytes:
     """The body, maybe read before. Raises as `read_body`."""
-    return request[BODY] if BODY in request else await read_body(request)
+    if BODY not in request:
+        request[BODY] = await read_body(request)
+    return request[BODY]
 
 
 async def read_body(request: web.Request) -> bytes:
@@ -275,4 +278,5 @@ async def hijack(request: web.Request, *, framed: bool = False) -> RawStream:
         transport.write(f"{start}{common}\r\n".encode())
     stream = request[HIJACKED] = RawStream(transport, connection)
     stream.linger_s = request.get(LINGER_S, 0.0)
+    notes_of(request).on_hijack()
     return stream

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 from aiohttp import web
 
 from api.errors import Internal, ShoalError
+from api.server.access.notes import notes_of
 from api.server.http import JsonStream, json_stream, raw_stream
 from api.server.requestkeys import HEADERS
 from api.wire.stdcopy import http_chunks
@@ -41,6 +42,7 @@ async def streamed(request: web.Request, backend: Drives, work: Work, *, in_stre
         servers = not isinstance(error, ShoalError) or isinstance(error, Internal)
         if isinstance(error, ConnectionError) or (stream is None and (servers or not in_stream)):
             raise
+        notes_of(request).failed = True
         stream = stream or await json_stream(request)
         await stream.fail(error if isinstance(error, ShoalError) else Internal(str(error)))
     if stream is None:

@@ -11,6 +11,8 @@ import contextlib
 
 from aiohttp import WSMsgType, web
 
+from api.server.access.notes import notes_of
+
 
 class WebSocket:
     """Satisfies the engine's `Connection`."""
@@ -23,6 +25,7 @@ class WebSocket:
     async def open(self, request: web.Request) -> None:
         """Answer the handshake."""
         await self.response.prepare(request)
+        notes_of(request).on_hijack()
 
     async def read(self) -> bytes:
         """The next message; `b""` when no more comes."""

@@ -37,6 +37,8 @@ HISTORY_LEVEL = 4
 """The first level whose managers store the locks and revisions of stacks, and whose nodes look into directories."""
 TIMELINE_LEVEL = 4
 """The first level whose nodes keep and search logs, and record the timeline and rates."""
+AUDIT_LEVEL = 4
+"""The first level whose nodes write an audit log."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from api.types.base import fields_of
 from api.types.swarm import DIRECTORY, PinnedImage, ServiceSpec
 
 SHOWN_MAX: Final = 100
@@ -39,7 +40,7 @@ def differences(before: ServiceSpec, after: ServiceSpec, *, show_values: bool = 
 def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     """A spec's values other than defaults, by path; lists and maps are whole."""
     found: dict[str, Any] = {}
-    for field in msgspec.structs.fields(spec):
+    for field in fields_of(type(spec)):
         value = getattr(spec, field.name)
         name = f"{path}.{field.encode_name}".strip(".")
         if isinstance(value, PinnedImage):

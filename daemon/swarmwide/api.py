@@ -12,6 +12,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotFound
+from api.server.access.notes import notes_of
 from api.server.authorization import AuthzMiddleware
 from api.server.http import Route, flag
 from api.types.exec import ExecResponse
@@ -79,6 +80,7 @@ class SwarmWideApi:
         node = await self._owner(route, request, nodes) if nodes is not None else None
         if nodes is None or node is None:
             return await route.handler(request)
+        notes_of(request).node_id = node.id
         response = await forward(request, route, nodes, node)
         if (route.method, route.path) == EXEC_CREATE and response.status == 201:
             self._remember_exec(response, node)

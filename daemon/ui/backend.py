@@ -18,6 +18,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
+from api.client import uiuser
 from api.client.aio import AsyncClient, pieces
 from api.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable
 from api.server.errormap import status_of
@@ -95,6 +96,7 @@ class UiBackend:
             await _reply(line, secret.encode())
             return
         session = self._find(request.secret, request.host)
+        uiuser.current.set(session.user)
         if isinstance(what, wire.Call) and not _is_allowed(what):
             raise Forbidden(f"the web UI does not allow {what.method} /{what.path}")
         if self._read_only and _changes(what):

@@ -14,6 +14,7 @@ import hashlib
 import re
 import threading
 from collections.abc import Callable
+from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -130,10 +131,10 @@ class Stacks:
         """
         if self._running >= COMMANDS_MAX:
             raise Unavailable(f"{COMMANDS_MAX} stack commands are running already: try again later")
-        cancelled = threading.Event()
+        cancelled, context = threading.Event(), copy_context()  # the context has the UI's user
         self._running += 1
         try:
-            return await self._threads.run(command, cancelled)
+            return await self._threads.run(lambda: context.run(command, cancelled))
         finally:
             self._running -= 1
             cancelled.set()

@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import accesslog, imagetransfer, logsearch, peers, remotecontainers, volumepeers
+from api.types import accesslog, audit, imagetransfer, logsearch, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -77,6 +77,8 @@ FILES_AND_MESSAGES = {
     "image blob status": imagetransfer.BlobStatus,
     "image description": imagetransfer.ImageDescription,
     "image request": imagetransfer.ImageRequest,
+    "audit batch": audit.AuditBatch,
+    "audit query": audit.AuditQuery,
     "log cursor": Cursor,
     "log matches": logsearch.LogMatches,
     "log search": logsearch.LogSearch,

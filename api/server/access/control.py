@@ -1,4 +1,4 @@
-"""The server's entry to access control: identifies connections, and applies roles to their requests."""
+"""The server's entry to access control: identifies connections, applies roles, and records requests."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 
 from aiohttp import web
 
-from api.server.access import readers
+from api.server.access import audit, readers
 from api.server.access.identity import Identity, Role, identify
 from api.server.access.limits import REQUEST_S, ReaderLimits
 from api.server.http import Route
@@ -21,8 +21,16 @@ _TOO_MANY = (
 class AccessControl:
     """One per daemon, for all of its sockets."""
 
-    def __init__(self) -> None:
+    def __init__(self, audit_log: audit.AuditBackend) -> None:
+        self._audit_log = audit_log
         self._limits = ReaderLimits()
+
+    def audited(self, route: Route) -> Route:
+        return audit.recorded(self._audit_log, route)
+
+    def denied(self, request: web.Request, route: Route | None, error: Exception) -> None:
+        """`route`: None if the request was refused before it had one."""
+        audit.record_denial(self._audit_log, request, route, error)
 
     def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
         """For each new connection to a socket that gives `role`."""

@@ -7,6 +7,7 @@ from typing import Any, Final
 from api.server.access.masks import (
     action,
     arguments,
+    attributes,
     command,
     hidden,
     labels,
@@ -106,7 +107,7 @@ FIELDS: Final[dict[str, Fields]] = {
         "GlobalIPv6PrefixLen MacAddress DriverOpts GwPriority DNSNames WishedAliases"
     ),
     "endpoint.PortBinding": Fields("HostIp HostPort"),
-    "event.EventActor": Fields("ID", Attributes=labels),
+    "event.EventActor": Fields("ID", Attributes=attributes),
     "event.EventMessage": Fields("id from Type Actor scope time timeNano", status=action, Action=action),
     "genericresource.DiscreteResource": Fields("Kind Value"),
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),

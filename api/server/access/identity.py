@@ -5,14 +5,20 @@ from __future__ import annotations
 import asyncio
 import enum
 import pwd
+import re
 import socket
 import struct
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
+from urllib.parse import unquote
+
+from base.unprivileged import User
 
 ROLE_PREFIX: Final = "shoal:"
 """Of the organizational unit that gives a client certificate its role."""
 _CREDENTIALS: Final = struct.Struct("iII")
+_CONTAINER_ID: Final = re.compile(rb"[/-]([0-9a-f]{64})\b")
+_NO_LOGIN: Final = 2**32 - 1
 
 
 class Role(enum.StrEnum):
@@ -26,17 +32,24 @@ class Identity(NamedTuple):
     user: str
     """Empty if the client is not authenticated."""
     via: str
-    """`unix`, `tls`, `tcp` or `ui`."""
+    """`unix`, `sudo`, `container`, `tls`, `tcp` or `ui`."""
     role: Role = Role.ADMIN
     address: str = ""
+    uid: int | None = None
+    """On a unix socket."""
+
+    @property
+    def names_users(self) -> bool:
+        """Whether it is believed when it says for whom it acts. Root could pose as any user anyway."""
+        return self.role is Role.ADMIN and self.via in ("unix", "sudo") and self.uid in (0, User.STACKS)
 
 
 def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     """`role`: that of the socket, which a certificate can only lower."""
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.family == socket.AF_UNIX:
-        _, uid, _ = _CREDENTIALS.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-        return Identity(_user_name(uid), "unix", role)
+        pid, uid, _ = _CREDENTIALS.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        return Identity(*_local_user(pid, uid), role, uid=uid)
     address = (transport.get_extra_info("peername") or ("",))[0]
     certificate = transport.get_extra_info("peercert")
     if not certificate:
@@ -46,6 +59,42 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
         role = Role.READER if roles == {Role.READER} else Role.NONE
     names = _subject(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
     return Identity(names[0], "tls", role, address)
+
+
+def acting_for(who: Identity, ui_user: str | None) -> Identity:
+    """`ui_user`: the header with which the web UI names its user."""
+    return who._replace(user=unquote(ui_user), via="ui") if ui_user is not None and who.names_users else who
+
+
+def _local_user(pid: int, uid: int) -> tuple[str, str]:
+    """The name and the `via`. A container's UIDs are not the host's users. What a process has in common with the daemon
+    says nothing: the daemon may run in a container, or have been started with sudo."""
+    container, login = _origin(str(pid))
+    own_container, own_login = _own_origin()
+    if container not in ("", own_container):
+        return container[:12], "container"
+    if uid == 0 and login not in (0, _NO_LOGIN, own_login):
+        return _user_name(login), "sudo"
+    return _user_name(uid), "unix"
+
+
+def _origin(pid: str) -> tuple[str, int]:
+    """The ID of a process's container, and the user who has logged in."""
+    containers, login = _CONTAINER_ID.findall(_proc(pid, "cgroup")), _proc(pid, "loginuid")
+    return containers[-1].decode() if containers else "", int(login or _NO_LOGIN)
+
+
+@cache
+def _own_origin() -> tuple[str, int]:
+    return _origin("self")
+
+
+def _proc(pid: str, name: str) -> bytes:
+    try:
+        with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
+            return file.read(8192)
+    except OSError:
+        return b""
 
 
 def _subject(certificate: dict[str, Any], attribute: str) -> list[str]:

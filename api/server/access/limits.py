@@ -85,7 +85,7 @@ class ReaderLimits:
         self._searches = asyncio.Semaphore(SEARCHES_MAX)
 
     def account(self, who: Identity) -> Account:
-        key = who.via, who.user
+        key = ("name", who.user) if who.uid is None else ("uid", str(who.uid))
         if key not in self._accounts:
             self._accounts[key] = Account(self._accounts, self._searches)
         return self._accounts[key]

@@ -68,3 +68,8 @@ def proxy(value: str) -> str:
 def labels(value: dict[str, str]) -> dict[str, str]:
     """Tools such as Traefik need labels unchanged. Only one of Shoal's own can hold a password."""
     return value | {_BACKUP_COMMAND: str(command(value[_BACKUP_COMMAND]))} if _BACKUP_COMMAND in value else value
+
+
+def attributes(value: dict[str, str]) -> dict[str, str]:
+    """Of an event: labels, and after a reload the URLs of mirrors."""
+    return {name: message(each) if name == "registry-mirrors" else each for name, each in labels(value).items()}

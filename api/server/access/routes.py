@@ -82,6 +82,7 @@ READERS: Final[dict[str, Readable]] = {
 
 ADMINS: Final = frozenset(
     {
+        "GET /audit",
         "GET /containers/task/{id}/{what:json|logs|stats|top}",
         "GET /containers/{name}/changes",
         "GET /containers/{name}/checkpoints",

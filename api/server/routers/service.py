@@ -9,11 +9,11 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument
+from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
 from api.server.convert.swarm import service_view
 from api.server.http import Route, body_of, empty, filters, flag, is_first, read_json, reply, text, version_of
 from api.server.queries import boolean, required_version
-from api.server.requestkeys import BODY
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
 from api.types.swarm import ServiceSpec
@@ -97,7 +97,6 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             raise InvalidArgument(
                 "unsupported registryAuthFrom value", once=f"unsupported registryAuthFrom value: {login_from}"
             )
-        request[BODY] = await body_of(request)
         spec = await read_json(request, ServiceSpec)
         back, auth = roll_back == "previous", _auth(request)
         if login_from == "previous-spec" and not auth and not is_first(request):
@@ -109,6 +108,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             before = await control.get_service(request.match_info["id"])
             local, read_back = flag(request, "localImage"), await _was_read_back(request)
             spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back)
+            notes_of(request).specs = before.spec, spec
         await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
         if not back:
             await images.stored(spec)

@@ -8,11 +8,12 @@ from aiohttp import web
 
 from api.server.authorization import user_of
 from api.server.http import Route, read_json, reply
+from api.server.requestkeys import IDENTITY
 from api.types.base import Api
 
 
 class UiUser(Api):
-    """The key's user, unless a certificate names him. The log names him with each of his changes."""
+    """The key's user, whom the logs name. It counts only from root, and from clients without a name."""
 
     user: str = ""
 
@@ -35,6 +36,8 @@ def routes(backend: UiKeyBackend) -> list[Route]:
 
     async def new_key(request: web.Request) -> web.StreamResponse:
         said = (await read_json(request, UiUser, optional=True)).user
-        return reply(request, backend.new_key(user_of(request) or said), status=201)
+        who = request.get(IDENTITY)
+        known = user_of(request) if who is None else "" if who.names_users and said else who.user
+        return reply(request, backend.new_key(known or said), status=201)
 
     return [Route("POST", "/ui/keys", new_key)]

@@ -224,6 +224,7 @@ def test_a_container_that_mounts_the_directory_is_a_reader(site: Site) -> None:
     script = "/docker node ls; /docker kill it"
     output = site.admin.output("sh", "-c", script, host=host, Env=["DOCKER_HOST=unix:///run/shoal/shoal.sock"])
     assert ("Leader" in output, "the reader role does not allow" in output) == (True, True), output
+    assert site.admin.ok("GET", "/audit", action="container.kill")["Entries"][-1]["Via"] == "container"
 
 
 def test_a_certificate_gives_the_role(site: Site) -> None:
@@ -232,6 +233,18 @@ def test_a_certificate_gives_the_role(site: Site) -> None:
     assert b"the reader role does not allow" in reader.run("volume", "create", "new").stderr
     assert PLANTED.encode() in admin.run("service", "inspect", "--pretty", "it").stdout
     assert b"unknown role" in unknown.run("ps").stderr
+    assert admin.run("volume", "create", "new").returncode == 0
+    found = site.admin.ok("GET", "/audit", action="volume.create", object="new")["Entries"]
+    found += site.admin.ok("GET", "/audit", action="volume.create", user="ann")["Entries"]
+    assert [(each["User"], each["Via"], each["Result"]) for each in found] == [
+        ("bob", "tls", "ok"),
+        ("ann", "tls", "denied"),
+    ]
+
+
+def test_no_log_has_a_planted_value(site: Site) -> None:
+    assert site.leaks(json.dumps(site.admin.ok("GET", "/audit", tail=10000))) == []
+    assert site.leaks((site.admin.path.parent / "log").read_text()) == []
 
 
 def test_prometheus_discovers_tasks_services_nodes_and_containers(site: Site, tmp_path: Path) -> None:

@@ -286,6 +286,7 @@ async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: B
         await tab.until_text("Deployed.")
         assert replicas() == {"store_web": 1}
         assert len(page_api.ok("GET", "/configs")) == 1, "the latest file"
+        assert {each["Via"] for each in page_api.ok("GET", "/audit", object="store")["Entries"]} == {"ui"}
         await tab.until("document.querySelector('.history').innerText.match(/succeeded/g)?.length === 2")
 
         await tab.click("button", "Remove the stack…")

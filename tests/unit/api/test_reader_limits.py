@@ -15,6 +15,7 @@ from api.server.access.control import AccessControl
 from api.server.access.identity import Identity, Role
 from api.server.app import App
 from api.server.http import Route, raw_stream, reply
+from tests.unit.api.test_audit import Recorder
 
 Client = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -38,7 +39,7 @@ class Server:
             Route("GET", "/nodes", self.stream),
             Route("GET", "/unlisted", self.slow),
         ]
-        self.app = App(routes, server_name="test", access=AccessControl())
+        self.app = App(routes, server_name="test", access=AccessControl(Recorder()))
 
     async def slow(self, request: web.Request) -> web.StreamResponse:
         burn(0.02)

@@ -1,0 +1,163 @@
+"""Turns requests into entries of the audit log. No failure here reaches the client."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any, NamedTuple, Protocol
+
+from aiohttp import web
+
+from api.server.access import summary
+from api.server.access.identity import acting_for
+from api.server.access.notes import NOTES, Notes
+from api.server.access.routes import AUDITED
+from api.server.errormap import status_of
+from api.server.http import Route, version_of
+from api.server.requestkeys import BODY, IDENTITY
+from api.types.audit import UI_USER_HEADER, AuditEntry
+from api.wire.specdiff import differences
+
+log = logging.getLogger(__name__)
+HANDLER_ERROR: web.RequestKey[Exception] = web.RequestKey("handler_error", Exception)
+"""Recorded as a failure, whatever its status."""
+
+
+class Target(NamedTuple):
+    name: str
+    id: str = ""
+    node_id: str = ""
+    """Of a task."""
+
+
+class AuditBackend(Protocol):
+    def find(self, kind: str, ref: str) -> Target:
+        """From memory. An unknown object has the name `ref`."""
+        ...
+
+    def record(self, entry: AuditEntry, node_id: str = "") -> None:
+        """Adds the ID, time and node, and returns at once. `node_id`: the node that has carried out the request."""
+        ...
+
+
+class Recording:
+    """Of one request to an audited route."""
+
+    def __init__(self, backend: AuditBackend, request: web.Request, action: str) -> None:
+        self._backend = backend
+        self._request = request
+        self._action = action
+        self._notes = request[NOTES] = Notes(on_hijack=lambda: self.write(101))
+        self._written = False
+        self._target = Target("")
+        with _harmless():  # now, because the request may remove the object
+            self._target = _target(backend, request, action)
+
+    def write(self, status: int, response: web.StreamResponse | None = None) -> None:
+        """Only the first call counts. `status`: 0 if the client has left, and that has ended the work."""
+        if not self._written:
+            self._written = True
+            with _harmless():
+                self._write(status, response)
+
+    def _write(self, status: int, response: web.StreamResponse | None) -> None:
+        request, notes, target = self._request, self._notes, self._target
+        body = summary.document(request.get(BODY))
+        if self._action == "stack.lock" and body.get("Renew") and status == 204:
+            return
+        created = _created(response)
+        if not target.name:
+            target = self._backend.find(self._action.partition(".")[0], created) if created else target
+            target = Target(summary.requested_name(request.query, body) or target.name, created)
+        lines: Iterable[str] = summary.of_request(request.query, body, target.name)
+        if notes.specs is not None:
+            changes = sorted(map(str.strip, differences(*notes.specs)), key=lambda line: not line.startswith("Mode."))
+            lines = [*summary.of_request(request.query, {}, target.name), *changes]
+        elif self._action == "service.update":  # a rollback, which ignores the body
+            lines = summary.of_request(request.query, {}, target.name)
+        elif self._action.endswith("exec") and (exec_id := created or request.match_info.get("exec")):
+            lines = [*lines, f"exec={exec_id[:12]}"]
+        elif self._action == "exec.start":
+            lines = [f"exec={request.match_info['id'][:12]}"]
+        result = "cancelled" if not status else "failed" if status >= 400 or notes.failed else "ok"
+        entry = _entry(request, self._action, target, lines, result, status)
+        self._backend.record(entry, notes.node_id or target.node_id)
+
+
+def recorded(backend: AuditBackend, route: Route) -> Route:
+    """The route, which writes its entry when its handler ends, even if the client has left by then."""
+    action = action_of(route)
+    if not action:
+        return route
+
+    async def handler(request: web.Request) -> web.StreamResponse:
+        recording = Recording(backend, request, action)
+        try:
+            response = await route.handler(request)
+        except (asyncio.CancelledError, ConnectionResetError):
+            recording.write(0)
+            raise
+        except Exception as error:
+            request[HANDLER_ERROR] = error
+            recording.write(status_of(error, version_of(request)))
+            raise
+        recording.write(response.status, response)
+        return response
+
+    return Route(route.method, route.path, handler, route.cancellable, route.slashes)
+
+
+def action_of(route: Route) -> str:
+    return AUDITED.get(f"{route.method} {route.path}", "")
+
+
+def record_denial(backend: AuditBackend, request: web.Request, route: Route | None, error: Exception) -> None:
+    """By a role, an authorization plugin or the check of origins."""
+    if request.get(HANDLER_ERROR) is not error:
+        with _harmless():
+            action = (route and action_of(route)) or "client.request"
+            target = _target(backend, request, action) if route is not None else Target("")
+            backend.record(_entry(request, action, target, [f"{request.method} {request.path}"], "denied", 403))
+
+
+def _target(backend: AuditBackend, request: web.Request, action: str) -> Target:
+    ref = request.match_info.get("name") or request.match_info.get("id")
+    return backend.find(action.partition(".")[0], ref) if ref else Target("")
+
+
+def _created(response: Any) -> str:
+    if not isinstance(response, web.Response) or response.status != 201 or not isinstance(response.body, bytes):
+        return ""
+    body = summary.document(response.body)
+    return str(body.get("ID") or body.get("Id") or "")
+
+
+def _entry(
+    request: web.Request, action: str, target: Target, lines: Iterable[str], result: str, status: int
+) -> AuditEntry:
+    who = acting_for(request[IDENTITY], request.headers.get(UI_USER_HEADER))
+    return AuditEntry(
+        id="",
+        time="",
+        node="",
+        user=summary.shortened(who.user),
+        via=who.via,
+        address=who.address,
+        role=who.role.value,
+        action=action,
+        object=summary.shortened(target.name),
+        object_id=summary.shortened(target.id),
+        summary=summary.bounded(lines),
+        result=result,
+        status=status,
+    )
+
+
+@contextmanager
+def _harmless() -> Iterator[None]:
+    try:
+        yield
+    except Exception:
+        log.exception("failed to record a request in the audit log")

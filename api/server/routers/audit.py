@@ -1,0 +1,41 @@
+"""GET /audit (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from aiohttp import web
+
+from api.errors import InvalidArgument
+from api.server.http import Route, integer, reply, text
+from api.server.queries import moment
+from api.types.audit import RESULTS, TAIL_MAX, AuditQuery, AuditReport
+from base.clock import timestamp
+
+
+def routes(read: Callable[[AuditQuery], Awaitable[AuditReport]]) -> list[Route]:
+    """The routes of this area."""
+
+    async def audit(request: web.Request) -> web.StreamResponse:
+        tail, result = integer(request, "tail", AuditQuery().tail), text(request, "result")
+        if tail is None or not 1 <= tail <= TAIL_MAX:
+            raise InvalidArgument(f"invalid value for tail: expected a number from 1 to {TAIL_MAX}")
+        if result not in ("", *RESULTS):
+            raise InvalidArgument(f"invalid value for result: expected one of {', '.join(RESULTS)}")
+        query = AuditQuery(
+            since=_time(request, "since"),
+            until=_time(request, "until"),
+            user=text(request, "user"),
+            action=text(request, "action"),
+            object=text(request, "object"),
+            result=result,
+            tail=tail,
+        )
+        return reply(request, await read(query))
+
+    return [Route("GET", "/audit", audit)]
+
+
+def _time(request: web.Request, name: str) -> str:
+    found = moment(request, name)
+    return timestamp(min(max(found, 0), 2**63 - 1)) if found else ""

@@ -1,0 +1,162 @@
+"""The audit log as the API server and other nodes use it.
+
+The node that receives a request writes its entry, because only it knows the client. So it does not matter who leads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from api.errors import Forbidden, ShoalError, Unavailable
+from api.server.access.audit import Target
+from api.types.audit import (
+    AUDIT_COPY_SERVICE,
+    AUDIT_READ_SERVICE,
+    AuditBatch,
+    AuditEntry,
+    AuditQuery,
+    AuditReport,
+    MissingNode,
+)
+from api.types.objects import Node
+from base.clock import timestamp
+from base.ids import hex_id
+from base.supervise import OnFailure, TaskOwner
+from daemon.audit import targets
+from daemon.audit.copies import BATCH, Copies, has_audit_log
+from daemon.audit.store import DIRECTORY, AuditStore, newest
+from daemon.swarmwide.nodes import Nodes, is_manager, name_of, within
+from worker.engine.containers.engine import Containers
+
+if TYPE_CHECKING:
+    from daemon.swarm.node import SwarmMember
+    from worker.peers.stream import PeerStream
+
+READ_S: Final = 20.0
+"""A node searches all its files."""
+CLOSE_S: Final = 1.0
+LOCAL_KINDS: Final = ("builder.", "container.", "daemon.", "exec.", "image.", "plugin.", "registry.")
+"""Actions that concern one node. Other managers get no copy, unless the request was forwarded."""
+
+
+class AuditLog:
+    """One per daemon. Satisfies `api.server.access.audit.AuditBackend`."""
+
+    def __init__(self, data_root: Path, containers: Containers) -> None:
+        self._containers = containers
+        self._store = AuditStore(data_root / DIRECTORY, _lost)
+        self._copies = Copies()
+        self._member: SwarmMember | None = None
+        self._owner = TaskOwner("audit")
+        self.problems = self._store.problems
+
+    def start(self) -> None:
+        self._owner.supervise(self._store.run, name="write", on_failure=OnFailure.RESTART)
+        self._owner.supervise(lambda: self._copies.run(self._nodes), name="copy", on_failure=OnFailure.RESTART)
+
+    async def close(self) -> None:
+        """After the API, and before the swarm."""
+        await self._owner.close()
+        await self._store.flush()
+        with suppress(ShoalError):
+            await within(CLOSE_S, self._copies.send(self._nodes()))
+
+    def _nodes(self) -> Nodes | None:
+        member = self._member
+        if member is None or member.manager is None:
+            return None
+        return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, set())
+
+    def find(self, kind: str, ref: str) -> Target:
+        found = targets.in_engine(self._containers, kind, ref)
+        if found is None and (nodes := self._nodes()) is not None:
+            found = targets.in_swarm(nodes.view, kind, ref)
+        return found or Target(ref)
+
+    def record(self, entry: AuditEntry, node_id: str = "") -> None:
+        _stamp(entry)
+        if entry.result == "denied":
+            self._store.add("denied", entry)
+            return
+        self._store.add("changes", entry)
+        if (node_id or not entry.action.startswith(LOCAL_KINDS)) and (nodes := self._nodes()) is not None:
+            assert self._member is not None
+            keepers = set(dict(self._member.remote_managers()))
+            if node_id != nodes.own_id and (node := nodes.view.get(Node, node_id)) is not None:
+                entry.forwarded_to = name_of(node)
+                keepers.add(node_id)
+            self._copies.add(keepers - {nodes.own_id}, entry)
+
+    async def serve(self, member: SwarmMember) -> None:
+        """A `daemon.swarm.node.MemberService`."""
+
+        def authorize(stream: PeerStream) -> None:
+            if not is_manager(member, stream):
+                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not use the audit log")
+
+        async def handle_read(stream: PeerStream) -> None:
+            authorize(stream)
+            entries = await self._store.read(await stream.receive(AuditQuery))
+            for at in range(0, len(entries), BATCH):
+                await stream.send(AuditBatch(entries=entries[at : at + BATCH]))
+            await stream.send(AuditBatch(last=True))
+
+        async def handle_copy(stream: PeerStream) -> None:
+            authorize(stream)
+            for entry in (await stream.receive(AuditBatch)).entries:
+                self._store.add("copies", entry)
+            await stream.send(AuditBatch())
+
+        member.peers.serve(AUDIT_READ_SERVICE, handle_read)
+        member.peers.serve(AUDIT_COPY_SERVICE, handle_copy)
+        self._member = member
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._member = None
+
+    async def read(self, query: AuditQuery) -> AuditReport:
+        """On a manager, from all nodes. Needs no leader. Raises Internal."""
+        nodes = self._nodes()
+        report = AuditReport(entries=await self._store.read(query), swarm=nodes is not None, missing=[])
+
+        async def ask(nodes: Nodes, node: Node) -> None:
+            try:
+                entries = await within(READ_S, _read_node(nodes, node, query))
+            except ShoalError as error:
+                report.missing.append(MissingNode(node=name_of(node), reason=error.message))
+            else:  # an entry that this node has is not replaced by another node's version
+                report.entries = newest(chain(entries, report.entries), query.tail + 1)
+
+        if nodes is not None:
+            await asyncio.gather(*(ask(nodes, node) for node in nodes.view.all(Node) if node.id != nodes.own_id))
+        report.missing.sort(key=lambda each: each.node)
+        report.more, report.entries = len(report.entries) > query.tail, report.entries[-query.tail :]
+        return report
+
+
+async def _read_node(nodes: Nodes, node: Node, query: AuditQuery) -> list[AuditEntry]:
+    if not has_audit_log(node):
+        raise Unavailable("its release writes no audit log")
+    entries: list[AuditEntry] = []
+    async with nodes.connect(node, AUDIT_READ_SERVICE) as stream:
+        await stream.send(query)
+        while len(entries) <= query.tail + 1 and not (batch := await stream.receive(AuditBatch)).last:
+            entries += batch.entries
+    return entries
+
+
+def _stamp(entry: AuditEntry) -> AuditEntry:
+    entry.id, entry.time, entry.node = hex_id()[:16], timestamp(time.time_ns()), socket.gethostname()
+    return entry
+
+
+def _lost(count: int) -> AuditEntry:
+    summary = [f"{count} entries were dropped, because the log could not be written"]
+    return _stamp(AuditEntry(id="", time="", node="", action="audit.drop", summary=summary, result="failed"))

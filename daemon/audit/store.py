@@ -1,0 +1,105 @@
+"""This node's audit files, and the queue that keeps requests from waiting for the disk."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+from api.errors import Internal
+from api.types.audit import AuditEntry, AuditQuery
+from base import taskhealth
+from daemon.audit.files import RotatedLog
+
+log = logging.getLogger(__name__)
+
+DIRECTORY: Final = "audit"
+"""Below the data root."""
+FILES: Final = {"changes": 8, "denied": 2, "copies": 8}
+"""Separate logs, so that neither a reader's denied requests nor another node can push out this node's changes."""
+QUEUED_MAX: Final = 10_000
+PAUSE_S: Final = 0.1
+"""Entries within this time are written together."""
+RETRY_S: Final = 2.0
+
+
+def newest(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
+    """Each once, the oldest first. Pure."""
+    kept: dict[str, AuditEntry] = {}
+    for entry in entries:
+        kept[entry.id] = entry
+        if len(kept) > 2 * count + 1000:
+            kept = {each.id: each for each in _last(kept.values(), count)}
+    return _last(kept.values(), count)
+
+
+def _last(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
+    return sorted(entries, key=lambda each: (each.time, each.id))[-count:]
+
+
+class AuditStore:
+    def __init__(self, directory: Path, lost: Callable[[int], AuditEntry]) -> None:
+        """`lost`: makes the entry that stands for so many dropped ones."""
+        self._logs = {name: RotatedLog(directory, name, files) for name, files in FILES.items()}
+        self._queues: dict[str, list[AuditEntry]] = {name: [] for name in FILES}
+        self._lost_entry = lost
+        self._lost = 0
+        self._queued = asyncio.Event()
+        self._writing = threading.Lock()
+        self._failing = False
+
+    def add(self, name: str, entry: AuditEntry) -> None:
+        if len(self._queues[name]) < QUEUED_MAX:
+            self._queues[name].append(entry)
+        else:
+            self._lost += 1
+        self._queued.set()
+
+    async def run(self) -> None:
+        while True:
+            if not any(self._queues.values()):
+                self._queued.clear()
+                await self._queued.wait()
+            await asyncio.sleep(RETRY_S if self._failing else PAUSE_S)
+            with taskhealth.busy():
+                await self.flush()
+
+    async def flush(self) -> None:
+        """Entries stay in their queue until they are written."""
+        try:
+            for name, queue in self._queues.items():
+                if entries := queue[:]:
+                    await asyncio.to_thread(self._append, name, entries)
+                    del queue[: len(entries)]
+        except OSError as error:
+            if not self._failing:
+                log.error("failed to write the audit log; entries wait in memory error=%s", error)
+            self._failing = True
+            return
+        self._failing = False
+        if self._lost:
+            log.error("the audit log has dropped entries count=%d", self._lost)
+            self._queues["changes"].append(self._lost_entry(self._lost))
+            self._lost = 0
+
+    def _append(self, name: str, entries: Sequence[AuditEntry]) -> None:
+        with self._writing:
+            self._logs[name].append(entries)
+
+    def problems(self) -> list[str]:
+        waiting = sum(map(len, self._queues.values()))
+        text = f"the audit log cannot be written: {waiting} entries wait in memory, and {self._lost} were dropped"
+        return [text] if self._failing else []
+
+    async def read(self, query: AuditQuery) -> list[AuditEntry]:
+        """One more than `query.tail`, if there are more. Raises Internal."""
+        queued = list(chain(*self._queues.values()))
+        entries = chain(queued, *(each.entries() for each in self._logs.values()))
+        try:
+            return await asyncio.to_thread(newest, filter(query.selects, entries), query.tail + 1)
+        except OSError as error:
+            raise Internal(f"cannot read its audit log: {error.strerror}") from None
