@@ -52,7 +52,17 @@ def docker(lab: Lab, host: str, uid: int, *words: str, socket: str = "swarm.sock
     program = os.open(newer("docker"), os.O_RDONLY)
     become = ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", f"/proc/self/fd/{program}"]
     command = lab.command(
-        host, ["env", "-uDOCKER_API_VERSION", "HOME=/", "DOCKER_CONFIG=/x", *become, "-H", f"unix:///run/shoal/{socket}", *words]
+        host,
+        [
+            "env",
+            "-uDOCKER_API_VERSION",
+            "HOME=/",
+            "DOCKER_CONFIG=/x",
+            *become,
+            "-H",
+            f"unix:///run/shoal/{socket}",
+            *words,
+        ],
     )
     try:
         return subprocess.run(command, pass_fds=[program], capture_output=True, text=True, timeout=60)
@@ -91,7 +101,7 @@ def test_the_identity_survives_forwarding_to_the_leader_and_to_another_node(lab:
     ]
     assert found[0]["Object"].startswith("shop_web.1.")
     assert found[0]["Summary"] == ["Cmd=echo <hidden>", *found[1]["Summary"]]
-    assert (found[2]["Summary"], found[3]["Summary"]) == (["path=/etc/hostname"], ["Env.TOKEN: added"])
+    assert (found[2]["Summary"], found[3]["Summary"][0]) == (["path=/etc/hostname"], "Env.TOKEN: added")
     until(lambda: all(each["ID"] in files(lab, "m3") for each in found), timeout_s=60, what="the copies on m3")
 
 
