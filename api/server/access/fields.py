@@ -333,7 +333,9 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=message),
-    "volumeviews.SwarmVolume": Fields("Name NodeID Node Driver Size Slots Backup Standby Transfer", Status=message),
+    "volumeviews.SwarmVolume": Fields(
+        "Name NodeID Node Driver Size Slots Writers Backup Standby Transfer", Status=message
+    ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=message),
     "volumeviews.TransferView": Fields(
         "ID Kind State Target Volumes Progress Source LostSince OldCopies", Message=message, Warning=message
