@@ -61,6 +61,7 @@ from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
 from daemon.history.logs import SwarmLogSearch
+from daemon.hostchecks.loop import HostChecks
 from daemon.listeners import forget_sockets, listen, listen_for_readers, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
 from daemon.recovery import Recovery
@@ -111,11 +112,13 @@ class Daemon:
         access_logs = AccessLogs(self._engine.networks.access_log)
         log_search = SwarmLogSearch(LogSearcher(self._engine.task_logs.root, self._engine.containers.log_files))
         self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
+        tasks = task_engine(
+            self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
+        )
+        host_checks = HostChecks(config.data_root, self._engine, tasks.refused_logins)
         self._swarm = Swarm(
             config,
-            task_engine(
-                self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
-            ),
+            tasks,
             self._after_leaving,
             self._system.description,
             clock,
@@ -126,6 +129,7 @@ class Daemon:
                 (access_logs.run, "access-logs", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
+                (host_checks.run, "host-checks", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
@@ -153,7 +157,7 @@ class Daemon:
             *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
-            *debug.routes(Debug(self._engine.networks, self._swarm)),
+            *debug.routes(Debug(self._engine.networks, self._swarm, host_checks)),
             *volume.routes(self._engine.volumes),
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
@@ -201,6 +205,7 @@ class Daemon:
             stack.push_async_callback(self._swarm.close)
             self._audit.start()
             stack.push_async_callback(self._audit.close)
+            stack.push_async_callback(lambda: self._swarm.announce_stop(host_ends=self.host_ends))
             stack.push_async_callback(self._app.close)
             stack.push_async_callback(self._swarm_wide_app.close)
             stack.push_async_callback(self._tunnel_api.close)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from api.errors import ShoalError
 from api.types.debug import (
     ClockCheck,
+    HostCheck,
     MemberCheck,
     NetworkCheck,
     NodeCheck,
@@ -13,6 +14,7 @@ from api.types.debug import (
     ServiceMoves,
     TaskMove,
 )
+from daemon.hostchecks.loop import HostChecks
 from daemon.swarm.swarm import Swarm
 from worker.engine.networks.controller import NetworkController
 
@@ -26,7 +28,8 @@ class Balance(ServiceMoves, kw_only=True):
 class Debug:
     """Satisfies `api.server.routers.debug.DebugBackend`."""
 
-    def __init__(self, networks: NetworkController, swarm: Swarm) -> None:
+    def __init__(self, networks: NetworkController, swarm: Swarm, host_checks: HostChecks) -> None:
+        self._host_checks = host_checks
         self._networks = networks
         self._swarm = swarm
 
@@ -37,6 +40,11 @@ class Debug:
             network_lag=self._networks.lag,
             managers=[],
             clocks={},
+            findings=[
+                HostCheck(check=each.check, what=": ".join(filter(None, (each.what, each.why))), hint=each.hint)
+                for each in self._host_checks.findings
+                if not each.service_id
+            ],
             peers=[
                 PeerCheck(
                     addr=peer.node, port=peer.port, state=str(peer.reachability or "unknown"), path_mtu=peer.path_mtu

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import base64
 import binascii
+import hashlib
 
 import msgspec
 
 from api.errors import InvalidArgument
 from api.types import lenient
 from base.logsetup import Secret
+
+LOGIN_REFUSED = "pull access denied"
+"""In the error of a pull whose login the registry does not accept."""
 
 
 class AuthConfig(msgspec.Struct, kw_only=True):
@@ -48,3 +52,8 @@ def decode_auth(header: str) -> AuthConfig | None:
     except (binascii.Error, ValueError, msgspec.MsgspecError) as error:
         raise InvalidArgument(f"invalid X-Registry-Auth header: {error}") from None
     return None if config == AuthConfig() else config
+
+
+def login_digest(header: str) -> str:
+    """Identifies an X-Registry-Auth header in reports. Too short to confirm a guessed password."""
+    return hashlib.sha256(header.encode()).hexdigest()[:4]

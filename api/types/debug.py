@@ -73,6 +73,14 @@ class PeerCheck(Api, kw_only=True):
     """0 while unknown."""
 
 
+class HostCheck(Api, kw_only=True):
+    """See `HostFinding`."""
+
+    check: str
+    what: str
+    hint: str
+
+
 class NodeCheck(Api, kw_only=True):
     """The node's state in its swarm; nothing is looked up or changed for this answer."""
 
@@ -86,3 +94,4 @@ class NodeCheck(Api, kw_only=True):
     """On the leader: by how many ms each node's clock is ahead, by node id."""
     peers: list[PeerCheck] = []
     """The nodes that share an overlay network with this one."""
+    findings: list[HostCheck] = []

@@ -93,6 +93,8 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """The node has exclusive tasks, and asks for a lease (`api.types.lease`)."""
     compare: bool = False
     """The node asks which of its tasks the leader counts as running."""
+    away_s: int = 0
+    """The daemon is stopping, and should be back within this time."""
 
 
 class HeartbeatResponse(Record, frozen=True, kw_only=True):

@@ -171,6 +171,10 @@ class Node(Record, frozen=True, kw_only=True):
     stale_addresses: dict[str, list[str]] = {}
     """By network id: addresses that were reused while this node was away. Until it has caught up, the other nodes
     refuse its connections to them."""
+    away_until: int = 0
+    """The node's daemon announced its stop, so its absence is planned until this time, ns."""
+    losses: list[int] = []
+    """The latest times at which the node went down unplanned, ns."""
 
 
 class UpdateStatus(Record, frozen=True, kw_only=True):
@@ -179,6 +183,8 @@ class UpdateStatus(Record, frozen=True, kw_only=True):
     started_at: int = 0
     completed_at: int = 0
     message: str = ""
+    failure: str = ""
+    """For an automatic rollback: how a task of the update ended."""
 
 
 class VirtualIP(Record, frozen=True, kw_only=True):
@@ -390,6 +396,9 @@ class Task(Record, frozen=True, kw_only=True):
     """The number of predecessors in a row that ended soon after their start."""
     failing_since: int = 0
     """When the first of them ended, ns."""
+    crashes: int = 0
+    """The number of predecessors in a row that failed, also after some minutes."""
+    crashing_since: int = 0
     home: str = ""
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
     volumes: dict[str, VolumeIdentity] = {}

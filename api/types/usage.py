@@ -7,9 +7,15 @@ from typing import Final, NamedTuple
 from api.types.base import Record
 
 BACKGROUND_PROBLEMS_MAX: Final = 20
+FINDINGS_MAX: Final = 30
 TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
+
+
+def is_tight(used_bytes: int, size: int) -> bool:
+    """Whether a disk is nearly full."""
+    return size - used_bytes < min(TIGHT_SHARE * size, TIGHT_BYTES)
 
 
 class RequestCounts(NamedTuple):
@@ -34,6 +40,20 @@ class BackgroundProblem(Record, frozen=True, kw_only=True):
     message: str
     object_id: str = ""
     """If set, a loop of the leader skips this object."""
+
+
+class HostFinding(Record, frozen=True, kw_only=True):
+    """Something that a node finds wrong with its own host."""
+
+    check: str
+    """One of `manager.spec.checks.HOST_CHECKS`."""
+    part: str = ""
+    """Tells several findings of one check apart."""
+    service_id: str = ""
+    """Set if it concerns only this service."""
+    what: str
+    why: str = ""
+    hint: str = ""
 
 
 class NetworkUsage(Record, frozen=True, kw_only=True):
@@ -63,12 +83,12 @@ class NodeUsage(Record, frozen=True, kw_only=True):
     """The underlay addresses of the nodes that have backends for this one, and do not respond to its probes."""
     background: list[BackgroundProblem] = []
     network: NetworkUsage = NetworkUsage()
+    findings: list[HostFinding] = []
 
     @property
     def tight(self) -> bool:
         """Whether the disk is nearly full."""
-        free = self.disk_size - self.disk_bytes
-        return free < TIGHT_SHARE * self.disk_size and free < TIGHT_BYTES
+        return is_tight(self.disk_bytes, self.disk_size)
 
 
 class TaskUsage(Record, frozen=True, kw_only=True):

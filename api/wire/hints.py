@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from api.types.auth import LOGIN_REFUSED
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
 from api.types.stacks import STACK_LABEL
@@ -87,6 +88,8 @@ def _image(task: Task) -> str:
     login = f"docker service update --with-registry-auth {service}"
     if STACK_LABEL in task.labels:
         login = "deploy the stack with --with-registry-auth"
+    if task.registry_auth and LOGIN_REFUSED in task.status.err:
+        return f"the login may have expired: run docker login, then {login}. Otherwise check the name"
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 
@@ -127,6 +130,8 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
         "bind source path does not exist",
         _always("create the path on each node that may run the task, or mount a volume"),
     ),
+    ("failed to initialize logging driver", _always("start the receiver of its logs, or correct --log-opt")),
+    ("no space left on", _always("free space on its node: docker system df, docker system prune -a")),
     ("out of memory", _always("raise the limit: docker service update --limit-memory SIZE {service}")),
     ("non-zero exit", _always("see its output: docker service logs {service}")),
     (

@@ -43,6 +43,7 @@ from manager.manager import Manager
 from manager.recovery import force_new_cluster
 from worker.agent.agent import Agent
 from worker.agent.clockskew import ClockSeen
+from worker.agent.limits import REBOOT_AWAY_S, RESTART_AWAY_S
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
@@ -145,6 +146,10 @@ class Membership:
 
     def _happened(self, event: Event, error: str = "") -> None:
         self._phase, self._error = step(self._phase, event), error
+
+    async def announce_stop(self, *, host_ends: bool) -> None:
+        if self._member is not None:
+            await self._member.agent.announce_stop(REBOOT_AWAY_S if host_ends else RESTART_AWAY_S)
 
     async def close(self) -> None:
         """Stop taking part; the membership stays."""

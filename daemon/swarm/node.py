@@ -24,6 +24,7 @@ from api.errors import Forbidden, ShoalError, Unavailable
 from api.types.dispatch import SessionMessage
 from api.types.objects import NodeDescription
 from api.types.peers import PEER_PORT
+from api.types.usage import HostFinding
 from base import diskerrors, taskhealth
 from base.clock import Clock
 from base.hostport import split
@@ -104,6 +105,8 @@ class SwarmMember:
         self.identity = identity
         self.error = ""
         """The reason for the manager's end."""
+        self.findings: list[HostFinding] = []
+        """From `daemon.hostchecks`, for heartbeats."""
         self._directory = directory
         self._clock = clock
         self._emit = emit
@@ -136,7 +139,13 @@ class SwarmMember:
             clock=clock,
             rng=rng,
             heard=self._heard,
-            usage=HostStats(directory, engine.http_proxy_usage, engine.unreachable_nodes, engine.network_usage),
+            usage=HostStats(
+                directory,
+                engine.http_proxy_usage,
+                engine.unreachable_nodes,
+                engine.network_usage,
+                lambda: self.findings,
+            ),
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
             lease_file=spare.with_name("lease"),

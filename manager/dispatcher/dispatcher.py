@@ -41,6 +41,7 @@ from base.clock import NS
 from base.supervise import OnFailure, supervised
 from ca.rotation import trusted
 from manager.cluster.roles import role_now
+from manager.dispatcher import absences
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.chunks import parts
 from manager.dispatcher.clones import Clones
@@ -238,6 +239,8 @@ class Dispatcher:
             await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
         elif node is not None and node.stale_addresses and applied >= node.meta.version:
             await self._clear_stale_addresses(node)
+        if node is not None and absences.announced(node, request.away_s, now_ns) is not node:
+            await self._record_absence(peer.node_id, request.away_s)
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
             session.clone_addr = ""
@@ -325,6 +328,13 @@ class Dispatcher:
             return  # of several clones, the first stands for all
         if addr:
             log.warning("node is cloned node=%s addr=%s clone=%s", node_id, node.status.addr, addr)
+        await self._store.update(Component.DISPATCHER, change)
+
+    async def _record_absence(self, node_id: str, away_s: int) -> None:
+        def change(batch: Batch) -> None:
+            if (node := batch.view.get(Node, node_id)) is not None:
+                batch.put(absences.announced(node, away_s, batch.now))
+
         await self._store.update(Component.DISPATCHER, change)
 
     async def _clear_stale_addresses(self, node: Node) -> None:
@@ -441,6 +451,7 @@ class Dispatcher:
             if node is None or node.status.state is state:
                 return
             status = NodeStatus(state=state, message=message, addr=addr or node.status.addr)
+            node = absences.lost(node, batch.now) if state is NodeState.DOWN else node
             batch.put(msgspec.structs.replace(node, status=status))
 
         await self._store.update(Component.DISPATCHER, change)

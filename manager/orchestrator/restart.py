@@ -22,6 +22,7 @@ STOP_WAIT_NS: Final = 60 * NS
 """A successor waits no longer for the end of an earlier task: a long grace period must not leave its slot empty."""
 SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 """Ended without a request to stop."""
+FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
 LOST: Final = "the container ended while the daemon was away"
 """The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py)."""
 REPORT_NS: Final = 10 * NS

@@ -21,11 +21,13 @@ from api.wire import constraints, httplabels
 from base.clock import NS
 from manager.labels import homes
 from manager.labels.definitions import is_pinned
-from manager.orchestrator.restart import SELF_ENDED, release_time, runs_once, should_restart
+from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, release_time, runs_once, should_restart
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
 
 STEADY_NS: Final = 30 * NS
+RECOVERED_NS: Final = 15 * 60 * NS
+"""The failure of a task that ran for this long begins a new count of crashes."""
 
 
 class Context(msgspec.Struct, frozen=True):
@@ -228,7 +230,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         home=_home(service, slot),
         stop_first=service.job is None and not starts_first(service),
     )
-    task = _after_failures(task, slot.newest)
+    task = _after_crashes(context, _after_failures(task, slot.newest), slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
 
@@ -257,6 +259,18 @@ def _after_failures(task: Task, last: Task | None) -> Task:
         return task
     since = last.failing_since or status.timestamp
     return msgspec.structs.replace(task, failures=last.failures + 1, failing_since=since)
+
+
+def _after_crashes(context: Context, task: Task, last: Task | None) -> Task:
+    """The task with its predecessor's count of crashes. An end with its host's shutdown is no crash."""
+    if last is None or last.status.state not in FAILURES or not specs_equal(last.spec, task.spec):
+        return task
+    status, node = last.status, context.nodes.get(last.node_id)
+    if lost_with_node(last) or (node is not None and status.timestamp <= node.away_until):
+        return task
+    if not last.crashes or (status.ran_at and status.timestamp - status.ran_at >= RECOVERED_NS):
+        return msgspec.structs.replace(task, crashes=1, crashing_since=status.timestamp)
+    return msgspec.structs.replace(task, crashes=last.crashes + 1, crashing_since=last.crashing_since)
 
 
 def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: bool = True) -> SlotPlan:

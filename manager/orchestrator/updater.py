@@ -127,7 +127,10 @@ def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateC
         return UpdatePlan(frozenset(), paused)
     if config.failure_action == "rollback" and (canary.promoted_spec(context.service) or context.service.previous_spec):
         back = UpdateStatus(
-            state=updatestatus.ROLLING_BACK, started_at=context.now, message=f"update rolled back {why}"
+            state=updatestatus.ROLLING_BACK,
+            started_at=context.now,
+            message=f"update rolled back {why}",
+            failure=task.status.err or "a task ended early",
         )
         return UpdatePlan(frozenset(), back, roll_back=True)
     paused = UpdateStatus(state=updatestatus.PAUSED, started_at=status.started_at, message=f"update paused {why}")
@@ -155,6 +158,7 @@ def _advance(
             started_at=status.started_at,
             completed_at=context.now,
             message="rollback completed" if back else "update completed",
+            failure=status.failure,
         )
         return UpdatePlan(frozenset(), done)
     remaining = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)

@@ -15,12 +15,17 @@ from manager.spec.checks import check_of, key
 from manager.store.view import View
 
 _OF_SAME_OBJECT: Final = {
-    "route": ("crash-loop", "missing-tasks"),
+    "site-down": ("crash-loop", "missing-tasks"),
+    "http-errors": ("route", "crash-loop"),
+    "route": ("crash-loop",),
     "update": ("crash-loop", "missing-tasks"),
+    "run-overdue": ("missing-tasks",),
     "missing-tasks": ("volume-lost", "crash-loop"),
+    "crash-loop": ("log-receiver",),
+    "registry-login": ("crash-loop",),
     "proxy": ("node-down",),
     "overlay": ("node-down",),
-    "daemon": ("node-down", "disk"),
+    "daemon": ("node-down", "disk", "inodes"),
 }
 """By check: the checks that explain it. There are no cycles."""
 
@@ -52,7 +57,7 @@ def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
 
 def _group(cause: Problem, consequences: list[Problem]) -> Problem:
     """What follows from a planned absence is planned too. Otherwise the worst member decides."""
-    if check_of(cause) == "node-down" and cause.severity == WARNING:
+    if check_of(cause) in ("node-down", "missing-tasks") and cause.severity == WARNING:
         consequences = [replace(each, severity=WARNING) for each in consequences]
     elif check_of(cause) != "no-leader" and any(each.severity == FAULT for each in consequences):
         cause = replace(cause, severity=FAULT)
@@ -67,7 +72,19 @@ def _causes(view: View, problem: Problem) -> Iterator[str]:
     service = view.get(Service, problem.id) if problem.kind == "service" else None
     if service is not None:
         yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
+        yield from _of_hosts(view, service, check)
     yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
+
+
+def _of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
+    """The problems of the service's nodes that explain one of its own."""
+    for task in view.tasks_of_service(service.id):
+        if check in ("crash-loop", "run-failed") and "no space left" in task.status.err:
+            yield from (key("disk", task.node_id), key("inodes", task.node_id))
+        elif check in ("route", "http-errors") and task.wanted:
+            yield key("overlay", task.node_id)
+    if check == "route":  # also the proxy's own node may be cut off
+        yield from (key("overlay", node.id) for node in view.all(Node))
 
 
 def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[str]:
@@ -75,6 +92,8 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
     check, tasks = check_of(problem), view.tasks_of_service(service.id)
     if check == "missing-tasks":
         yield from _awaited_nodes(view, tasks)
+    elif check in ("route", "run-overdue"):
+        yield from (task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING)
     elif check == "volume-left":
         yield problem.key.rpartition("/")[2]
     elif check in ("volume-home", "volume-move", "standby", "backup"):

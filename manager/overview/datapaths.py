@@ -18,12 +18,12 @@ VXLAN_PORT = 4789
 NAMED_MAX = 5
 
 
-def path_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
+def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> Iterator[Problem]:
     """Between ready nodes only: a node that is down is a problem of its own."""
     ready = {node.id: node for node in view.all(Node) if node.status.state is NodeState.READY}
     cluster = view.cluster()
     port = (cluster.wire.port if cluster is not None else 0) or VXLAN_PORT
-    for node, others in _broken(ready, usages):
+    for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
         yield node_problem(
             "overlay",
             node,

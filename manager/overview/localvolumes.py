@@ -11,6 +11,7 @@ from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState
 from base.clock import NS
 from manager.labels.definitions import MOVE, VOLUMES
+from manager.store.view import View
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS
 """For this long, a move is reported although the service's `shoal.volumes` label allowed it."""
@@ -29,9 +30,20 @@ def local_volumes(task: Task) -> list[str]:
     return writable_local_volumes(replace(mount, read_only=False) for mount in task.spec.container_spec.mounts)
 
 
-def services_with_data(tasks: Iterable[Task]) -> list[str]:
-    """The names of the replicated services that have local volumes through these tasks."""
-    return sorted({task.service_name for task in tasks if _can_move(task) and local_volumes(task)})
+def services_with_data(view: View, node_id: str) -> list[str]:
+    """The names of the replicated services whose local volumes are on this node."""
+    found = set()
+    for task in view.tasks_on_node(node_id):
+        if _can_move(task) and local_volumes(task):
+            slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+            newest = max(slot, key=lambda each: each.meta.created_at)
+            if not _takes_volumes_along(newest) or newest.home in ("", node_id):
+                found.add(task.service_name)
+    return sorted(found)
+
+
+def _takes_volumes_along(task: Task) -> bool:
+    return task.labels.get(VOLUMES) == MOVE or bool(task.volumes)
 
 
 def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> Iterator[Move]:
@@ -48,7 +60,7 @@ def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> I
             slots.setdefault(task.slot, []).append(task)
     for _, slot in sorted(slots.items()):
         newest, *earlier = sorted(slot, key=lambda task: task.meta.created_at, reverse=True)
-        if (newest.labels.get(VOLUMES) == MOVE or newest.volumes) and newest.home == newest.node_id:
+        if _takes_volumes_along(newest) and newest.home == newest.node_id:
             continue  # the volumes came along
         if labelled:
             recent = now is None or now - newest.meta.created_at < EXPECTED_MOVE_NS

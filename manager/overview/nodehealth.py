@@ -1,40 +1,24 @@
-"""Node health that is not in the Raft log: unreachable managers, the resource usage of hosts, and when nodes went down.
+"""Node health that is not in the Raft log: unreachable managers, and the resource usage of hosts.
 
-For the first two, each manager asks the leader, which may be itself.
+Each manager asks the leader, which may be itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from api.errors import ShoalError
-from api.types.objects import Node, NodeState
+from api.types.objects import Node
 from manager import operations as ops
 from manager.store.store import Store
 from manager.store.view import View
 
 LOOK_S = 1.0
-DOWNS_KEPT = 20
 
 Silent = frozenset[str]
 """Ids of nodes whose managers are silent to the leader."""
-
-
-class DownHistory:
-    """The latest times at which nodes were lost, as far as this manager has seen them."""
-
-    def __init__(self) -> None:
-        self._ready: set[str] = set()
-        self.times: dict[str, deque[int]] = {}
-
-    def look(self, nodes: Iterable[Node], now: int) -> None:
-        ready = {node.id for node in nodes if node.status.state is NodeState.READY}
-        for node_id in self._ready - ready:
-            self.times.setdefault(node_id, deque(maxlen=DOWNS_KEPT)).append(now)
-        self._ready = ready
 
 
 class NodeHealth:
@@ -47,14 +31,12 @@ class NodeHealth:
         self.silent: Silent = frozenset()
         """Silent in two looks in a row: a new leader has heard nobody yet."""
         self._changed = asyncio.Event()
-        self.down_history = DownHistory()
 
     async def run(self) -> None:
         """Look after the managers until cancelled. Without a leader, the last result stays."""
         before: Silent = frozenset()
         while True:
             await asyncio.sleep(LOOK_S)
-            self.down_history.look(self._store.view().all(Node), self._store.clock.now_ns())
             try:
                 members: ops.Members = await self._execute(ops.GetMembers())
             except ShoalError:

@@ -22,6 +22,7 @@ from base.atomicfile import write_durably
 from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.overview.causes import grouped
+from manager.overview.errorrates import ErrorRates
 from manager.overview.nodehealth import NodeHealth
 from manager.overview.problems import Observations, Split, is_sound, judge, of_service
 from manager.overview.starttimes import StartTimes
@@ -57,6 +58,7 @@ class ProblemList:
         self._split = split
         self._path = path
         self._start_times = StartTimes()
+        self._error_rates = ErrorRates()
         self._reports: dict[str, tuple[float, NodeUsage]] = {}
         """By node: its last report, and when it was fetched."""
         self._watch: Watch | None = None
@@ -74,6 +76,7 @@ class ProblemList:
                     await asyncio.sleep(LOOK_S)
                     self._suspect(await watch.next(0))
                     await self._ask_leader()
+                    self._error_rates.read(self._store.view(), self._usages(), self._store.clock.now_ns())
                     await self.look()
                     if (times := dict(self._start_times.times)) != saved:
                         await asyncio.to_thread(_save, self._path, saved := times)
@@ -147,10 +150,15 @@ class ProblemList:
             and (now - at < REPORT_KEPT_S or not self._leader())
         } | {node_id: (now, usage) for node_id, usage in usages.items()}
 
+    def _usages(self) -> ops.Usages:
+        return {node_id: usage for node_id, (_, usage) in self._reports.items()}
+
     def _observations(self) -> Observations:
-        usages = {node_id: usage for node_id, (_, usage) in self._reports.items()}
-        health = self._node_health
-        return Observations(self.leading(), health.silent, usages, health.down_history.times, self._split())
+        usages = self._usages()
+        errors = list(self._error_rates.problems(self._store.view(), self._store.clock.now_ns()))
+        return Observations(
+            self.leading(), self._node_health.silent, usages, self._start_times.times, self._split(), errors
+        )
 
 
 def _load(path: Path | None) -> dict[str, int]:

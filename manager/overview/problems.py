@@ -26,27 +26,36 @@ from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
+from manager.orchestrator.slots import meets
+from manager.overview import failures
 from manager.overview.datapaths import path_problems
+from manager.overview.failures import TOLERANCE_NS
+from manager.overview.hostfindings import host_problems
 from manager.overview.ignoredlabels import HINT, label_problems
 from manager.overview.localvolumes import moves, services_with_data
 from manager.overview.publishedports import port_problems
 from manager.spec import updatestatus
-from manager.spec.checks import node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_warning, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
 
-TOLERANCE_NS: Final = 20 * NS
-"""For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
 LONG_NS: Final = 10 * 60 * NS
 """For what may take long: an image's download, a first health check, a restart delay."""
 DOWNS: Final = 3
 """A node that was lost so often within `DOWNS_NS` is flaky."""
 DOWNS_NS: Final = 30 * 60 * NS
+DRAINED_MANAGER_NS: Final = 60 * NS
+"""Many managers are drained permanently, so a drain excuses only a short absence."""
+MOVE_NS: Final = 60 * NS
+"""For a task that waits for the last step of its volume's move."""
+ROLLBACK_NS: Final = 24 * 60 * 60 * NS
+"""For this long, an automatic rollback is reported."""
 REJOINED_NS: Final = 60 * 60 * NS
 """For this long, a manager that had to give up its log is reported."""
 RENEWAL_SHARE: Final = 0.15
 """Certificates are renewed long before so little of their life is left."""
 MESSAGE_CHARACTERS_MAX: Final = 500
+WAITING_FOR_MOVE: Final = "waiting for the move "
 PAUSED: Final = {updatestatus.PAUSED: "update paused", updatestatus.ROLLBACK_PAUSED: "rollback paused"}
 _LEAVES: Final = {
     EvictionCause.DRAIN: "its node is drained",
@@ -72,9 +81,11 @@ class Observations(msgspec.Struct, frozen=True):
     silent: Collection[str] = ()
     """Nodes whose managers are silent to the leader."""
     usages: Mapping[str, NodeUsage] = msgspec.field(default_factory=dict)
-    down_history: Mapping[str, Sequence[int]] = msgspec.field(default_factory=dict)
-    """By node: the times of its losses, ns."""
+    since: Mapping[str, int] = msgspec.field(default_factory=dict)
+    """By key: the start times of known problems, ns."""
     split: Split = Split()
+    http_errors: Sequence[Problem] = ()
+    """From `ErrorRates`."""
 
 
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
@@ -82,7 +93,9 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
     found += _background(view, observations)
     found += proxy_problems(view, observations.usages)
-    found += path_problems(view, observations.usages)
+    found += observations.http_errors
+    found += host_problems(view, observations.usages)
+    found += path_problems(view, observations.usages, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
     return found + [problem for each in services for problem in of_service(view, each, now)]
@@ -148,26 +161,10 @@ def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
 def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem]:
     nodes = view.all(Node)
     for node in nodes:
-        if node.status.state is not NodeState.READY:
-            yield node_problem(
-                "node-down",
-                node,
-                f"Node {_name(node)} is {node.status.state.value}",
-                node.status.message,
-                _hint_for_lost(view, node),
-            )
-    ready = [node for node in nodes if node.status.state is NodeState.READY]
-    for node in ready:
-        if node.id in observations.silent:
-            unreachable = node_problem(
-                "node-down",
-                node,
-                f"Manager {_name(node)} is unreachable",
-                "it does not respond to the leader; its tasks keep running",
-                "run shoald doctor on that node, and check that no firewall blocks its swarm port",
-            )
-            yield msgspec.structs.replace(unreachable, about="managers")
-        losses = [at for at in observations.down_history.get(node.id, ()) if now - at < DOWNS_NS]
+        if node.status.state is not NodeState.READY or node.id in observations.silent:
+            yield _absent(view, node, observations, now)
+    for node in (node for node in nodes if node.status.state is NodeState.READY):
+        losses = [at for at in node.losses if now - at < DOWNS_NS]
         if len(losses) >= DOWNS:
             yield node_problem(
                 "flapping",
@@ -189,14 +186,44 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
         yield from _identity(node, now)
 
 
+def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
+    """A fault, unless the node announced its stop or was drained."""
+    name, manager = _name(node), node.manager_status is not None
+    if ready := node.status.state is NodeState.READY:
+        what, why = f"Manager {name} is unreachable", ["it does not respond to the leader"]
+        hint = "run shoald doctor on that node, and check that no firewall blocks its swarm port"
+    else:
+        what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
+        hint = _hint_for_lost(view, node)
+    absent_ns = now - observations.since.get(key("node-down", node.id), now)
+    drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
+    if now < node.away_until:
+        why = [f"it was stopped, and is expected back within {span(node.away_until - now)}"]
+    elif drained:
+        why.append("it is drained")
+    elif node.away_until > now - absent_ns:
+        why = ["it was stopped, and has not come back"]
+    if manager and observations.leader and _spare_managers(view, observations) == 0:
+        why.append("the loss of one more manager ends the quorum")
+    problem = node_problem("node-down", node, what, "; ".join(filter(None, why)), hint)
+    problem = msgspec.structs.replace(problem, about="managers") if ready else problem
+    return as_warning(problem) if now < node.away_until or drained else problem
+
+
+def _spare_managers(view: View, observations: Observations) -> int:
+    managers = [node for node in view.all(Node) if node.manager_status is not None]
+    present = sum(node.status.state is NodeState.READY and node.id not in observations.silent for node in managers)
+    return present - (len(managers) // 2 + 1)
+
+
 def _hint_for_lost(view: View, node: Node) -> str:
-    if services := services_with_data(view.tasks_on_node(node.id)):
+    if services := services_with_data(view, node.id):
         return f"start its shoald: it has the local volumes of {', '.join(services)}, which are empty on other nodes"
     return f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}"
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:
-    if services := services_with_data(view.tasks_on_node(node.id)):
+    if services := services_with_data(view, node.id):
         return (
             f"check its network and load. It has the local volumes of {', '.join(services)}: "
             f"the service label {VOLUMES}=stay keeps their tasks with the data"
@@ -279,27 +306,20 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem(
             "update", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
         )
-    by_id = {task.id: task for task in tasks}
-    entries = waiting(tasks)
-    loops = [by_id[each.task_id] for each in entries if by_id[each.task_id].failures > 1]
-    loops += [task for task in tasks if _ends_soon(view, task, now)]
-    if loops and now - min(task.failing_since for task in loops) > TOLERANCE_NS:
-        worst = max(loops, key=lambda task: task.failures)
-        last = _before(view, worst)
-        hint = next((each.hint for each in entries if each.task_id == worst.id and each.hint), "")
+    elif status is not None and status.failure and now - status.started_at < ROLLBACK_NS:
         yield problem(
-            "crash-loop",
-            f"{name} {_loop(worst, last, now)}",
-            last.status.err if last is not None and "non-zero exit" not in last.status.err else "",
-            hint or f"see its output: docker service logs {name}",
+            "update",
+            f"The update of {name} failed, and was rolled back",
+            status.failure,
+            f"see the output: docker service logs {name}. Fix the cause and update again; any change of the service "
+            "ends this report",
         )
-    late = [each for each in entries if by_id[each.task_id].failures <= 1 and _is_late(by_id[each.task_id], each, now)]
-    if late:
-        count = "1 task" if len(late) == 1 else f"{len(late)} tasks"
-        reasons, hints = (
-            dict.fromkeys(texts) for texts in ([x.reason for x in late], [x.hint for x in late if x.hint])
-        )
-        yield problem("missing-tasks", f"{name} is missing {count}", " / ".join(reasons), "; ".join(hints))
+    if failures.runs_to_end(service):
+        found = [*failures.run_problems(service, tasks, now), *_missing(view, service, tasks, now)]
+    else:
+        found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
+        found += _site_down(view, service, tasks, explained=bool(found))
+    yield from found
     for (node_id, cause), held in _held_evictions(tasks, now).items():
         first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
         what = (
@@ -329,6 +349,52 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
+
+
+def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
+    """Tasks that wait for too long, or were given up. A warning if they all wait for a drained or paused node."""
+    by_id, late = {task.id: task for task in tasks}, []
+    for entry in waiting(tasks):
+        task = by_id[entry.task_id]
+        if failures.runs_to_end(service):
+            reported = task.status.state.terminal or task.failures > 1
+        else:
+            held = task.desired_state is TaskState.READY and failures.is_periodic(view, task)
+            reported = held or failures.in_loop(view, task, now)
+        if not reported and _is_late(task, entry, now):
+            late.append(entry)
+    if late:
+        what = f"{service.spec.name} is missing {'1 task' if len(late) == 1 else f'{len(late)} tasks'}"
+        reasons, hints = dict.fromkeys(each.reason for each in late), dict.fromkeys(each.hint for each in late)
+        problem = service_problem("missing-tasks", service, what, " / ".join(reasons), "; ".join(filter(None, hints)))
+        yield as_warning(problem) if all(_awaits_activation(view, by_id[each.task_id]) for each in late) else problem
+
+
+def _awaits_activation(view: View, task: Task) -> bool:
+    """Whether the task can run only on nodes that a user has drained or paused."""
+    if node_id := task.home or ("" if task.slot else task.node_id):
+        nodes = [node for node in view.all(Node) if node.id == node_id]
+    else:
+        nodes = [node for node in view.all(Node) if meets(node, task.spec)]
+    return bool(nodes) and all(node.spec.availability != "active" for node in nodes)
+
+
+def _site_down(view: View, service: Service, tasks: Sequence[Task], *, explained: bool) -> Iterator[Problem]:
+    """Not while a task only starts. `explained`: the service's tasks have a problem."""
+    routes = httplabels.routes(service.spec.labels)
+    if not routes or routes[0].policy.maintenance:
+        return
+    if any(task.status.state is TaskState.RUNNING and not task.unreachable for task in tasks):
+        return
+    if explained or any(task.wanted and task.crashes for task in tasks):
+        name = service.spec.name
+        yield service_problem(
+            "site-down",
+            service,
+            f"The site {routes[0].hosts[0]} is down",
+            f"no task of {name} is running and healthy, so requests get a 503",
+            f"see why with docker service ps --no-trunc {name}",
+        )
 
 
 def _is_leaving(task: Task) -> bool:
@@ -364,19 +430,20 @@ def with_reason(view: View, task: Task, now: int) -> Task:
         left = f"; it stops within {span(max(eviction.deadline - now, 0))}" if eviction.deadline else ""
         reason = eviction.reason if task.unreachable else f"{_LEAVES[eviction.cause]}, but {eviction.reason}{left}"
         return msgspec.structs.replace(task, status=msgspec.structs.replace(status, message=reason, err=reason))
-    again = task.failures > 1 and task.desired_state <= TaskState.RUNNING and not status.state.terminal
-    if not again or status.err or now - task.failing_since <= TOLERANCE_NS:
+    if status.err or status.state.terminal or not failures.in_loop(view, task, now):
         return task
-    if status.state is TaskState.RUNNING and not _ends_soon(view, task, now):
+    if now - failures.series_of(task)[1] <= TOLERANCE_NS:
         return task
-    reason = _loop(task, _before(view, task), now)
+    reason = failures.loop_text(view, task, now)
     return msgspec.structs.replace(task, status=msgspec.structs.replace(status, err=reason))
 
 
 def is_sound(view: View, service: Service) -> bool:
     """Whether no problem can arise from a service before its next change."""
     tasks = view.tasks_of_service(service.id)
-    paused = service.update_status is not None and service.update_status.state in PAUSED
+    status = service.update_status
+    if (status is not None and (status.state in PAUSED or status.failure)) or failures.runs_to_end(service):
+        return False
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
@@ -385,56 +452,7 @@ def is_sound(view: View, service: Service) -> bool:
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False
-    return not paused and not waiting(tasks) and not any(_runs_again(task) for task in tasks)
-
-
-def _runs_again(task: Task) -> bool:
-    """Whether a task of a slot that failed before runs, or has just ended and has no successor yet."""
-    here = task.status.state in (TaskState.RUNNING, TaskState.FAILED, TaskState.REJECTED)
-    return here and task.failures > 1 and task.desired_state <= TaskState.RUNNING
-
-
-def _ends_soon(view: View, task: Task, now: int) -> bool:
-    """Whether a running task has not yet outlived its predecessors, which ended soon after their start."""
-    if not _runs_again(task):
-        return False
-    if task.status.state.terminal:
-        return True
-    last = _before(view, task)
-    lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
-    return now - task.status.ran_at < 2 * lived + TOLERANCE_NS // 4
-
-
-def _before(view: View, task: Task) -> Task | None:
-    """The task's predecessor."""
-    ended = [
-        other for other in view.tasks_of_slot(task.service_id, task.slot, task.node_id) if other.status.state.terminal
-    ]
-    return max(ended, key=lambda other: other.status.timestamp, default=None)
-
-
-def _loop(task: Task, last: Task | None, now: int) -> str:
-    """How the predecessors of a task end, and how often. `last`: the latest of them."""
-    return f"{_end(last)}, {task.failures} times in {span(now - task.failing_since)}"
-
-
-def _end(last: Task | None) -> str:
-    """How a task ended, after the name of its service."""
-    if last is None:
-        return "ended"
-    status = last.status
-    if "No such image" in status.err:
-        return f"cannot pull its image {last.spec.container_spec.image}"
-    if not status.ran_at and "non-zero exit" not in status.err:
-        return "fails to start"
-    # What ends at once may never have been seen to run.
-    lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
-    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "immediately"
-    if "unhealthy" in status.err:
-        return f"becomes unhealthy {lived}"
-    if "out of memory" in status.err:
-        return f"runs out of memory {lived}"
-    return f"exits with code {status.exit_code} {lived}"
+    return not waiting(tasks) and not any(map(failures.may_loop, tasks))
 
 
 def _is_late(task: Task, entry: Waiting, now: int) -> bool:
@@ -443,6 +461,8 @@ def _is_late(task: Task, entry: Waiting, now: int) -> bool:
     # A service that exists has its own problems.
     if task.status.err.startswith(WAITING) and not task.status.err.endswith(ABSENT):
         return now - entry.since > LONG_NS
+    if task.status.err.startswith(WAITING_FOR_MOVE):
+        return now - entry.since > MOVE_NS
     if task.status.state is TaskState.PENDING and task.status.err:  # no node takes the task
         return True
     short = task.status.state <= TaskState.ASSIGNED and task.desired_state is not TaskState.READY

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from api.types.objects import Node, Service
 from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
 
@@ -15,7 +17,23 @@ class Check(NamedTuple):
     """A fault is only a warning for this long, because ordinary operation causes it for a moment."""
 
 
-CHECKS: Final = {
+HOST_CHECKS: Final = {
+    "inodes": Check("disk", FAULT),
+    "volume-disk": Check("disk", FAULT),
+    "mount": Check("mounts", FAULT, 20),
+    "memory": Check("memory", FAULT, 20),
+    "forwarding": Check("network", FAULT),
+    "conntrack": Check("network", FAULT),
+    "open-files": Check("files", WARNING),
+    "clock": Check("clocks", FAULT),
+    "clock-drift": Check("clocks", WARNING),
+    "log-receiver": Check("logs", FAULT, 10),
+    "registry-login": Check("images", WARNING),
+    "host": Check("host", WARNING),
+}
+"""Those that nodes run. `host` stands for the checks of later releases."""
+
+CHECKS: Final = HOST_CHECKS | {
     "no-leader": Check("managers", FAULT, 15),
     "split": Check("membership", FAULT),
     "daemon": Check("daemon", FAULT),
@@ -25,7 +43,7 @@ CHECKS: Final = {
     "raft-log": Check("raft", WARNING),
     "node-certificate": Check("certificates", FAULT),
     "disk": Check("disk", FAULT),
-    "overlay": Check("overlay", FAULT),
+    "overlay": Check("overlay", FAULT, 20),
     "mtu": Check("overlay", FAULT),
     "low-mtu": Check("mtu", WARNING),
     "label": Check("labels", WARNING),
@@ -34,11 +52,15 @@ CHECKS: Final = {
     "proxy": Check("http", FAULT),
     "no-route": Check("http", FAULT),
     "route": Check("http", FAULT),
+    "site-down": Check("http", FAULT, 15),
+    "http-errors": Check("http", FAULT),
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
     "update": Check("updates", FAULT),
     "crash-loop": Check("tasks", FAULT),
     "missing-tasks": Check("tasks", FAULT),
+    "run-failed": Check("tasks", FAULT),
+    "run-overdue": Check("tasks", FAULT),
     "eviction": Check("tasks", WARNING),
     "schedule": Check("tasks", FAULT),
     "volume-left": Check("volumes", WARNING),
@@ -61,6 +83,10 @@ def key(check: str, *parts: str) -> str:
 
 def check_of(problem: ProblemEntry) -> str:
     return problem.key.partition("/")[0]
+
+
+def as_warning(problem: Problem) -> Problem:
+    return replace(problem, severity=WARNING)
 
 
 def swarm_problem(check: str, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:

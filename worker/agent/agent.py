@@ -10,6 +10,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import grpc
@@ -24,7 +25,7 @@ from base.clock import Clock
 from base.logsetup import add_context
 from base.supervise import OnFailure, supervised
 from worker.agent.clockskew import ClockSeen
-from worker.agent.limits import ASK_PAUSE_S, ASK_S, DESCRIBE_S
+from worker.agent.limits import ANNOUNCE_S, ASK_PAUSE_S, ASK_S, DESCRIBE_S
 from worker.agent.managers import Search, dismissed, identity_holder, leader_hint
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
@@ -89,6 +90,7 @@ class Agent:
         self._session: Session | None = None
         self._connected_at = clock.monotonic()
         self._restart = asyncio.Event()
+        self._away_s = 0
         self.problem = ""
         """Why the last session ended, or did not begin; empty while one lives."""
         self.identity_holder = ""
@@ -133,6 +135,14 @@ class Agent:
             if loop.time() >= deadline:
                 raise Unavailable(f"no manager responds: {self.problem or 'there is no session'}")
             await asyncio.sleep(ASK_PAUSE_S)
+
+    async def announce_stop(self, away_s: int) -> None:
+        """Tell the leader, if it responds soon, that this node will be away for at most `away_s`."""
+        self._away_s = away_s
+        if self._session is not None and self.connected:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ANNOUNCE_S):
+                    await self._session.announce_stop(away_s)
 
     def reconnect(self) -> None:
         """End the present session and begin another, over a new channel (the node's identity changed)."""
@@ -197,6 +207,7 @@ class Agent:
             self._heard(message)
 
         session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._usage)
+        session.away_s = self._away_s
         self._session = session
         self._restart.clear()
         try:

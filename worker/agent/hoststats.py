@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from api.types.usage import BACKGROUND_PROBLEMS_MAX, BackgroundProblem, NetworkUsage, NodeUsage, ProxyUsage
+from api.types.usage import BACKGROUND_PROBLEMS_MAX, BackgroundProblem, HostFinding, NetworkUsage, NodeUsage, ProxyUsage
 from base import taskhealth
 
 STAT, MEMINFO = Path("/proc/stat"), Path("/proc/meminfo")
@@ -28,12 +28,14 @@ class HostStats:
         http_proxy: Callable[[], ProxyUsage | None] = lambda: None,
         unreachable: Callable[[], list[str]] = list,
         network: Callable[[], NetworkUsage] = NetworkUsage,
+        findings: Callable[[], list[HostFinding]] = list,
     ) -> None:
         """`directory`: on the measured disk."""
         self._directory = directory
         self._http_proxy = http_proxy
         self._unreachable = unreachable
         self._network = network
+        self._findings = findings
         self._ticks = ticks(STAT.read_text())
         self._last: NodeUsage | None = None
 
@@ -52,6 +54,7 @@ class HostStats:
             http_proxy=self._http_proxy(),
             unreachable=self._unreachable(),
             network=self._network(),
+            findings=self._findings(),
             background=[
                 BackgroundProblem(message=each.message) for each in taskhealth.problems() if not each.object_id
             ][:BACKGROUND_PROBLEMS_MAX],

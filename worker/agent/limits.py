@@ -48,3 +48,9 @@ below 50 kB. Heartbeats share the connection."""
 assert 0 < BACKOFF_FIRST_S < BACKOFF_MAX_S < BACKOFF_LONG_S < SESSION_START_S
 assert REPORT_UPDATES_MAX * 2_048 < 4 * 1024 * 1024
 assert ERROR_CHARACTERS_MAX < 2_048
+
+ANNOUNCE_S = 2.0
+"""A stopping daemon waits this long for the leader to record the stop."""
+RESTART_AWAY_S = 60
+REBOOT_AWAY_S = 300
+"""How long a node may be away after a stop of its daemon, or of its host, before that is a fault."""

@@ -89,6 +89,15 @@ class Session:
         self._compared_at = clock.monotonic()
         self._disputed: set[str] = set()
         self.session_id = ""
+        self.away_s = 0
+        """See `HeartbeatRequest.away_s`."""
+        self._announced = asyncio.Event()
+
+    async def announce_stop(self, away_s: int) -> None:
+        """Returns when the leader has recorded it, which may be never."""
+        self.away_s = away_s
+        self._acknowledge.set()
+        await self._announced.wait()
 
     async def run(self, description: NodeDescription, previous: str) -> None:
         """Raises the ShoalError behind the session's end."""
@@ -134,8 +143,11 @@ class Session:
                     tasks=usages,
                     lease=self._assigned and self._tasks.needs_lease(),
                     compare=self._assigned and self._clock.monotonic() - self._compared_at >= COMPARE_S,
+                    away_s=self.away_s,
                 )
                 response = await heartbeats.call(request, timeout=CALL_S)
+                if request.away_s:
+                    self._announced.set()
                 if response.running is not None:
                     self._compare(response.running)
                 self.clock = compared(sent_ns, self._clock.now_ns(), response.now_ns)

@@ -177,6 +177,9 @@ class EngineAdapter:
     async def apply_networks(self, change: OverlayChange) -> bool:
         return await self._networks.apply(change)
 
+    def refused_logins(self) -> Mapping[str, tuple[str, str]]:
+        return self._images.refused_logins
+
     def http_proxy_usage(self) -> ProxyUsage | None:
         return self._networks.http_proxy_usage()
 

@@ -21,6 +21,7 @@ from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
+from base import diskerrors
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore, used
@@ -270,7 +271,9 @@ async def _caught(work: Awaitable[None]) -> ShoalError | None:
         await work
     except ShoalError as error:
         return error
-    except Exception:
+    except Exception as error:
+        if diskerrors.fails(error):
+            return Internal(diskerrors.describe(error))
         log.exception("unexpected error in the engine")
         return Internal("internal error; see the node's log")
     return None

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from api.errors import NotFound, ShoalError
-from api.types.auth import AuthConfig, decode_auth
+from api.types.auth import LOGIN_REFUSED, AuthConfig, decode_auth, login_digest
 from api.types.objects import Task
 from api.types.swarm import PinnedImage
 
@@ -60,6 +60,8 @@ class _Lookup(msgspec.Struct):
     """`until`: not to be asked again before; seconds of the clock."""
 
     until: float = 0.0
+    error: str = ""
+    """Of the last request."""
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
 
@@ -70,6 +72,8 @@ class TaskImages:
         self._images = images
         self._monotonic = monotonic
         self._lookups: dict[str, _Lookup] = {}
+        self.refused_logins: dict[str, tuple[str, str]] = {}
+        """By service whose last task started with the local image: the `login_digest`, and the registry's refusal."""
 
     async def for_task(self, task: Task) -> str:
         """Returns when the task's image is here: its ID for a pinned image, else "". Raises as `ensure`."""
@@ -77,6 +81,10 @@ class TaskImages:
         if pin is not None:
             return await self._images.pinned(reference, pin)
         await self.ensure(reference, decode_auth(task.registry_auth))
+        error = self._lookups[reference].error if reference in self._lookups else ""
+        self.refused_logins.pop(task.service_id, None)
+        if LOGIN_REFUSED in error and _has_login(task):
+            self.refused_logins[task.service_id] = login_digest(task.registry_auth), error
         return ""
 
     async def ensure(self, reference: str, auth: AuthConfig | None) -> None:
@@ -103,18 +111,23 @@ class TaskImages:
         async with lookup.lock:
             if lookup.until > self._monotonic():
                 return
-            answered = await self._refresh(reference, auth)
-            lookup.until = self._monotonic() + (FRESH_S if answered else SILENT_S)
+            lookup.error = await self._refresh(reference, auth)
+            lookup.until = self._monotonic() + (SILENT_S if lookup.error else FRESH_S)
 
-    async def _refresh(self, reference: str, auth: AuthConfig | None) -> bool:
+    async def _refresh(self, reference: str, auth: AuthConfig | None) -> str:
+        """Returns the error, if any."""
         try:
             async with asyncio.timeout(ASK_S) as limit:
                 # The first progress comes with the registry's response: a download may take its time.
                 await self._images.pull(reference, auth, lambda message: limit.reschedule(None))
         except (ShoalError, TimeoutError) as error:
             log.debug("using the local image image=%s reason=%s", reference, str(error) or "no answer")
-            return False
-        return True
+            return str(error) or "no answer"
+        return ""
+
+
+def _has_login(task: Task) -> bool:
+    return decode_auth(task.registry_auth) not in (None, AuthConfig())
 
 
 def may_move(reference: str) -> bool:

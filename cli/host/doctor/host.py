@@ -8,16 +8,13 @@ import msgspec
 
 from base.clock import NS
 from cli.host.doctor.findings import Finding, fault, ok, warning
+from daemon.hostchecks import rules
 
 DAY_NS = 24 * 3600 * NS
 GIB = 1 << 30
 CONTROLLERS = {"cpu": "CPU limits", "memory": "memory limits", "pids": "PID limits"}
 UNFIT = {"overlay": "overlayfs", "aufs": "aufs", "nfs": "NFS", "nfs4": "NFS", "vfat": "FAT", "fuse.sshfs": "sshfs"}
 """File systems unfit for overlayfs's upper directories."""
-CONNECTIONS = 0.9
-"""Part of the capacity of connection tracking. Beyond this, packets are about to be dropped."""
-OPEN_FILES = 0.8
-"""Part of the daemon's limit of open files. Beyond this, starts are about to fail."""
 
 
 class Cgroups(msgspec.Struct, frozen=True):
@@ -87,26 +84,12 @@ def judge(host: HostFacts, *, running: bool) -> Iterator[Finding]:
     yield from _cgroups(host.cgroups)
     yield from _runtime(host.runtime, host.nftables)
     yield from _disk(host.disk)
-    if running and not host.forwarding:
-        yield fault(
-            "network",
-            "IP forwarding is off, so containers cannot reach other hosts",
-            "sysctl -w net.ipv4.ip_forward=1, and check whether a file in /etc/sysctl.d turns it off",
-        )
-    if host.connections_max and host.connections > CONNECTIONS * host.connections_max:
-        yield fault(
-            "network",
-            f"the conntrack table is nearly full ({host.connections} of {host.connections_max}): new connections will "
-            "fail",
-            f"sysctl -w net.netfilter.nf_conntrack_max={4 * host.connections_max}",
-        )
-    if host.open_files > OPEN_FILES * host.open_files_max:
-        yield warning(
-            "files",
-            f"shoald has {host.open_files} open files, of at most {host.open_files_max}: container starts will soon "
-            "fail",
-            "raise LimitNOFILE in shoald's unit, or ulimit -Hn of the shell that starts shoald",
-        )
+    for each in rules.network(
+        forwarding=host.forwarding or not running, connections=host.connections, connections_max=host.connections_max
+    ):
+        yield fault("network", each.what, each.hint)
+    for each in rules.open_files(host.open_files, host.open_files_max):
+        yield warning("files", each.what, each.hint)
     yield from _ports(host.ports)
     for certificate in host.certificates:
         yield _certificate(certificate, host.now_ns)
@@ -146,7 +129,6 @@ def _disk(disk: Disk) -> Iterator[Finding]:
             f"{disk.path} is on {UNFIT[disk.filesystem]}, which cannot hold container file systems",
             "give shoald a --data-root on a local file system, such as ext4 or xfs",
         )
-    hint = "check the usage with docker system df, and remove unused data with docker system prune -a"
     kinds = [("bytes", disk.free_bytes, disk.total_bytes, f"{disk.free_bytes / GIB:.1f} GiB")]
     if disk.inodes:
         kinds.append(("inodes", disk.free_inodes, disk.inodes, f"{disk.free_inodes} inodes"))
@@ -157,7 +139,7 @@ def _disk(disk: Disk) -> Iterator[Finding]:
         level = fault if share < 0.01 and free < few else warning if share < 0.1 and free < 5 * few else None
         if level is not None:
             tight = True
-            yield level("disk", f"only {text} ({share:.0%}) free for {disk.path}", hint)
+            yield level("disk", f"only {text} ({share:.0%}) free for {disk.path}", rules.PRUNE)
     if not tight and disk.filesystem not in UNFIT:
         yield ok("disk", f"{disk.free_bytes / GIB:.1f} GiB free for {disk.path}")
 

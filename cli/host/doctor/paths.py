@@ -6,13 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from api.types.system import StalledPath
 from cli.host.doctor.findings import Finding, fault
+from daemon.hostchecks import rules
 
 
 def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:
-    for each in stalled:
-        yield fault(
-            "mounts",
-            f"the file system at {each.path} has not responded for {each.seconds} s: "
-            "containers that use it cannot start",
-            "bring its server back, or unmount it with umount -f (findmnt lists the mounts)",
-        )
+    return (fault("mounts", each.what, each.hint) for each in rules.stalled(stalled))

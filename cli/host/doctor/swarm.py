@@ -12,14 +12,17 @@ from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
 from cli.host.doctor import datapath
 from cli.host.doctor.findings import Finding, fault, ok, warning
+from manager.spec.checks import HOST_CHECKS, check_of
 
 SLOW_S = 0.5
 """To a manager and back; several such delays cause an election."""
 BEHIND = 1000
 """Entries of the log."""
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
-LATER = frozenset({"disk", "certificates", "raft", "labels", "mtu"})
+LATER = frozenset({"disk", "certificates", "raft", "labels", "mtu", "memory"})
 """Problems that harm nobody yet."""
+FROM_DAEMON = frozenset({"volume-disk", "memory"})
+"""The daemon's checks of its host that this command does not repeat."""
 
 
 class Reached(msgspec.Struct, frozen=True):
@@ -81,6 +84,9 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         )
     if facts.check is not None:
         yield from datapath.judge(facts.check.peers)
+        for each in facts.check.findings:
+            if each.check in FROM_DAEMON:
+                yield warning(HOST_CHECKS[each.check].about, each.what, each.hint)
     if facts.nodes:
         yield from _judged(facts)
 
@@ -170,6 +176,7 @@ def _judged(facts: SwarmFacts) -> Iterator[Finding]:
     problems = [
         each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
     ]  # `background.py`
+    problems = [each for each in problems if each.id != facts.swarm.node_id or check_of(each) not in HOST_CHECKS]
     for each in problems:
         level = warning if each.about in LATER or each.severity == WARNING else fault
         yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)

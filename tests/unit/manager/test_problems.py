@@ -14,8 +14,8 @@ from api.types.swarm import UpdateConfig
 from api.types.usage import NodeUsage
 from base.clock import NS
 from ca.certificates import create_root
+from manager.dispatcher import absences
 from manager.labels.dependson import hindrance
-from manager.overview.nodehealth import DownHistory
 from manager.overview.problems import Observations, is_sound, judge, of_service, with_reason
 from manager.store.memory import Memory
 from manager.store.view import View
@@ -157,13 +157,12 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
 
 
 def test_a_node_that_comes_and_goes_is_reported_while_it_is_there() -> None:
-    down_history, up, down = DownHistory(), make.node("n1"), make.node("n1", state=NodeState.DOWN)
-    for number in range(6):
-        down_history.look([down if number % 2 else up], NOW - (600 - 100 * number) * NS)
-    down_history.look([up], NOW)
-    (found,) = nodes(up, down_history=down_history.times)
+    up = make.node("n1")
+    for age_s in (500, 300, 100):
+        up = absences.lost(up, NOW - age_s * NS)
+    (found,) = nodes(up)
     assert found.what == "Node host-n1 is flapping: down 3 times in 8 min"
-    assert judge(view(up), [], Observations("n1", down_history=down_history.times), NOW + 3600 * NS) == []
+    assert judge(view(up), [], Observations("n1"), NOW + 3600 * NS) == []
 
 
 def test_a_certificate_that_nobody_renews_is_reported_before_its_end() -> None:
@@ -231,8 +230,10 @@ def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
 @pytest.mark.parametrize("driver", ["", "local"])
 def test_no_hint_moves_tasks_off_a_node_with_local_volumes(state: NodeState, advice: str, driver: str) -> None:
     service = make.service(task=make.template(driver=driver))
-    observations = Observations("n1", down_history={"n1": [NOW - NS] * 3})
-    (found,) = judge(view(make.node("n1", state=state), *slot_history(service, "n1")), [], observations, NOW)
+    observations = Observations("n1")
+    (found,) = judge(
+        view(make.node("n1", state=state, losses=[NOW - NS] * 3), *slot_history(service, "n1")), [], observations, NOW
+    )
     assert (advice in found.hint) == (not driver)
 
 

@@ -200,6 +200,13 @@ class Containers:
     def records(self) -> list[ContainerRecord]:
         return [each.record for each in self._deps.store.all()]
 
+    def running_records(self) -> list[ContainerRecord]:
+        return [each.record for each in self._deps.store.all() if each.running]
+
+    def unsent_logs(self) -> list[tuple[ContainerRecord, str]]:
+        """See `LogShipper.unsent`."""
+        return self._log_shipper.unsent()
+
     def log_files(self) -> list[tuple[ContainerRecord, Path]]:
         return [(record, self._deps.layout.log(record.id)) for record in self.records()]
 

@@ -74,6 +74,11 @@ class LogShipper:
         )
         self._shipments[container.id] = (shipment, task)
 
+    def unsent(self) -> list[tuple[ContainerRecord, str]]:
+        """The running containers whose receiver is unreachable, each with the error."""
+        waiting = (each for each, _ in self._shipments.values() if not each.reachable and each.container.running)
+        return [(each.container.record, each.error) for each in waiting]
+
     def _driver(self, record: ContainerRecord) -> Driver | PluginDriver:
         """Raises InvalidArgument for a malformed tag."""
         wanted = record.host_config.log_config
@@ -111,6 +116,7 @@ class _Shipment:
         self._driver = driver
         self._link: Link | None = None
         self.reachable = True
+        self.error = ""
 
     async def run(self) -> bool:
         """Send until the container has ended and all lines are sent. False if the container runs again meanwhile."""
@@ -161,6 +167,7 @@ class _Shipment:
                 return
 
     def _report(self, reachable: bool, error: OSError | None = None) -> None:
+        self.error = "" if error is None else error.strerror or str(error)
         if reachable != self.reachable:
             self.reachable = reachable
             words = "log receiver is back" if reachable else "log receiver can't be reached, lines wait"

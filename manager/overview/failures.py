@@ -1,0 +1,165 @@
+"""Problems of tasks that end by themselves: crash loops, and failed or overdue runs of jobs and schedules. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from api.types.objects import Service, Task, TaskState
+from api.types.overview import Problem
+from api.types.stacks import ONE_OFF_LABEL
+from api.types.swarm import RESTART_DELAY_NS
+from api.wire.hints import hint
+from base.clock import NS
+from manager.controlapi.pendingreasons import span
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, policy_of
+from manager.spec.checks import as_warning, service_problem
+from manager.store.view import View
+
+TOLERANCE_NS: Final = 20 * NS
+"""For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
+TWICE_NS: Final = 5 * 60 * NS
+"""Two crashes within this time are a loop; otherwise it takes three."""
+OVERDUE_MIN_NS, OVERDUE_MAX_NS = 60 * NS, 3600 * NS
+
+
+def runs_to_end(service: Service) -> bool:
+    return service.job is not None or runs.has_runs(service)
+
+
+def predecessor(view: View, task: Task) -> Task | None:
+    """The task of its slot that ended last, which may be the task itself."""
+    slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+    ended = [other for other in slot if other.status.state.terminal]
+    return max(ended, key=lambda other: other.status.timestamp, default=None)
+
+
+def is_periodic(view: View, task: Task) -> bool:
+    """Whether the user repeats a successful task with a long restart delay."""
+    if (policy_of(task).delay or 0) <= RESTART_DELAY_NS or task.crashes:
+        return False
+    last = predecessor(view, task)
+    return last is None or last.status.state is TaskState.COMPLETE
+
+
+# --- crash loops ------------------------------------------------------------------------------------------------------
+
+
+def may_loop(task: Task) -> bool:
+    return task.wanted and (task.failures > 1 or task.crashes > 1)
+
+
+def in_loop(view: View, task: Task, now: int) -> bool:
+    """Whether the task's predecessors ended again and again, and it has not yet outlived them."""
+    if not may_loop(task) or is_periodic(view, task):
+        return False
+    last = predecessor(view, task)
+    lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
+    if task.crashes > max(task.failures, 1):
+        interval = (task.meta.created_at - task.crashing_since) // (task.crashes - 1)
+        if task.crashes == 2 and interval > TWICE_NS:
+            return False
+        lived = max(lived, interval)
+    return task.status.state is not TaskState.RUNNING or now - task.status.ran_at < 2 * lived + TOLERANCE_NS // 4
+
+
+def series_of(task: Task) -> tuple[int, int]:
+    """How many of its predecessors ended, and since when."""
+    return (task.crashes, task.crashing_since) if task.crashes > task.failures else (task.failures, task.failing_since)
+
+
+def loop_text(view: View, task: Task, now: int) -> str:
+    """How the predecessors of a task end, and how often."""
+    count, since = series_of(task)
+    return f"{_end(predecessor(view, task))}, {count} times in {span(now - since)}"
+
+
+def crash_loop(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
+    loops = [task for task in tasks if in_loop(view, task, now)]
+    if loops and now - min(series_of(task)[1] for task in loops) > TOLERANCE_NS:
+        worst = max(loops, key=lambda task: series_of(task)[0])
+        last, what = predecessor(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
+        why = last.status.err if last is not None and "non-zero exit" not in last.status.err else ""
+        yield service_problem("crash-loop", service, what, why, hint(worst) or _hint(service, last))
+
+
+def _hint(service: Service, last: Task | None) -> str:
+    return (hint(last) if last is not None else "") or f"see its output: docker service logs {service.spec.name}"
+
+
+def _end(last: Task | None) -> str:
+    """How a task ended, after the name of its service."""
+    if last is None:
+        return "ended"
+    status = last.status
+    if "No such image" in status.err:
+        return f"cannot pull its image {last.spec.container_spec.image}"
+    # What ends at once may never have been seen to run.
+    lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
+    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "immediately"
+    if "unhealthy" in status.err:
+        return f"becomes unhealthy {lived}" if status.ran_at else "never passes its health check"
+    if not status.ran_at and status.err and "non-zero exit" not in status.err:
+        return "fails to start"
+    if "out of memory" in status.err:
+        return f"runs out of memory {lived}"
+    return f"exits with code {status.exit_code} {lived}"
+
+
+# --- runs -------------------------------------------------------------------------------------------------------------
+
+
+def run_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
+    """A failed run is reported until a later one succeeds. The user of `shoal run` sees the result already."""
+    if ONE_OFF_LABEL in service.spec.labels:
+        return
+    name = service.spec.name
+    if (failed := _failure(tasks)) is not None:
+        yield service_problem(
+            "run-failed",
+            service,
+            f"The last run of {name} failed",
+            failed.status.err,
+            f"{_hint(service, failed)}; docker service update -d --force {name} starts another run",
+        )
+    yield from _overdue(service, now)
+
+
+def _failure(tasks: Sequence[Task]) -> Task | None:
+    """A failed task of the newest run that has a result."""
+    by_run: dict[int, dict[object, list[Task]]] = {}
+    for task in sorted(tasks, key=lambda task: task.meta.created_at):
+        number = task.spec.force_update if task.job_iteration is None else task.job_iteration
+        by_run.setdefault(number, {}).setdefault(task.slot or task.node_id, []).append(task)
+    for _, slots in sorted(by_run.items(), reverse=True):
+        for slot in slots.values():
+            ended = [task for task in slot if task.status.state in SELF_ENDED and not lost_with_node(task)]
+            first_retry = len(ended) == 1 and any(task.wanted for task in slot)
+            if ended and ended[-1].status.state in FAILURES and not first_retry:
+                return ended[-1]
+        if all(slot[-1].status.state is TaskState.COMPLETE for slot in slots.values()):
+            return None
+    return None
+
+
+def _overdue(service: Service, now: int) -> Iterator[Problem]:
+    """A warning when the run has delayed one scheduled time; a fault at the next one, or an hour later."""
+    run = service.schedule.run if service.schedule is not None else None
+    table = cron.of_labels(service.spec.labels) if run is not None and not run.finished_at else None
+    if run is None or table is None or table.overlap == "replace":
+        return
+    missed = table.next(run.started_at)
+    if now < max(missed + TOLERANCE_NS, run.started_at + OVERDUE_MIN_NS):
+        return
+    name = service.spec.name
+    problem = service_problem(
+        "run-overdue",
+        service,
+        f"The scheduled run of {name} has not ended after {span(now - run.started_at)}",
+        f"later runs {'are skipped' if table.overlap == 'skip' else 'wait'} until it ends",
+        f"see its output: docker service logs {name}. docker service update -d --force {name} replaces it, and the "
+        f"label {cron.OVERLAP}=replace does so at each scheduled time",
+    )
+    yield problem if now >= min(table.next(missed), missed + OVERDUE_MAX_NS) else as_warning(problem)

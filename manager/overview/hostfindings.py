@@ -1,0 +1,35 @@
+"""Problems from the checks that nodes run on their own hosts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from api.types.auth import login_digest
+from api.types.objects import Node, Service
+from api.types.overview import Problem
+from api.types.usage import FINDINGS_MAX, NodeUsage
+from manager.overview.datapaths import node_name
+from manager.spec.checks import HOST_CHECKS, node_problem, service_problem
+from manager.store.view import View
+
+TEXT_MAX: Final = 500
+
+
+def host_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
+    """A node can blame only the services that have a task on it."""
+    for node_id, usage in sorted(usages.items()):
+        if not usage.findings or (node := view.get(Node, node_id)) is None:
+            continue
+        name = node_name(node)
+        for each in usage.findings[:FINDINGS_MAX]:
+            check = each.check if each.check in HOST_CHECKS else "host"
+            what, why, hint, part = (text[:TEXT_MAX] for text in (each.what, each.why, each.hint, each.part))
+            if not each.service_id:
+                yield node_problem(check, node, f"Node {name}: {what}", why, f"on {name}: {hint}", part=part)
+                continue
+            service = view.get(Service, each.service_id)
+            if service is None or all(task.service_id != service.id for task in view.tasks_on_node(node_id)):
+                continue
+            if check != "registry-login" or part == login_digest(service.registry_auth):
+                yield service_problem(check, service, f"{service.spec.name}: {what}", why, hint)
