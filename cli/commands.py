@@ -52,6 +52,7 @@ GROUPS: Final = {
         "volume": Command("list, move, back up and restore volumes; fail over", "swarm.volume:main"),
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
         "audit": Command("show who changed what, from the logs of all nodes", "swarm.audit:main"),
+        "alerts": Command("list problems, and send faults to chat, phone or email", "swarm.alerts:main"),
         "ca": Command("show or rotate the swarm's root CA", "swarm.rootca:main"),
     },
     "This host": {

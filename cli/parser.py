@@ -34,14 +34,16 @@ class Parser(argparse.ArgumentParser):
         epilog = "\n  ".join(["examples:", *self.examples]) if examples else None
         super().__init__(prog, description=description, epilog=epilog, formatter_class=_Formatter, **options)
 
-    def add_target(self) -> None:
-        """For `cli.swarm.connection.connect`."""
+    def add_target(self, *, nested: bool = False) -> None:
+        """For `cli.swarm.connection.connect`. `nested`: the parent parser has these flags too."""
+        default = argparse.SUPPRESS if nested else None
         self.add_argument(
             "-H",
             "--host",
+            default=default,
             help="a manager: unix://, ssh:// or tcp:// (default: DOCKER_HOST, docker's context, this host)",
         )
-        self.add_argument("--context", help="a docker context, instead of --host")
+        self.add_argument("--context", default=default, help="a docker context, instead of --host")
 
     def parse(self, words: Sequence[str]) -> argparse.Namespace:
         """Exits for `--help` and for wrong arguments."""

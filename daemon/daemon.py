@@ -14,6 +14,7 @@ from api.server.access.control import AccessControl
 from api.server.app import App
 from api.server.routers import (
     audit,
+    alerts,
     background,
     build,
     buildkit,
@@ -163,6 +164,7 @@ class Daemon:
             *swarm.routes(self._swarm),
             *swarm_volume.routes(self._volumes.api),
             *stacks.routes(lambda: self._swarm.manager().stacks, self._images),
+            *alerts.routes(lambda: self._swarm.manager().alerts),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
             *httpproxy.routes(self._swarm, access_logs),

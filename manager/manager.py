@@ -42,6 +42,9 @@ from ca.server import CaServer
 from ca.tls import ServerTls, channel
 from ca.tokens import new_token
 from manager import operations as ops
+from manager.alerts import mutations as alert_mutations
+from manager.alerts.api import AlertsApi
+from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, heartbeats
 from manager.allocator.loop import Allocator
 from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
@@ -155,6 +158,11 @@ class Manager:
     def stacks(self) -> StackApi:
         """Raises Unavailable until `run` has come so far."""
         return StackApi(self.store, self._running().link, self._identity.node_id)
+
+    @property
+    def alerts(self) -> AlertsApi:
+        """Raises Unavailable until `run` has come so far."""
+        return AlertsApi(self.store, self._running().link, self._identity.node_id, bool(self.raft.status().leader_id))
 
     @property
     def raft(self) -> RaftNode:
@@ -370,6 +378,7 @@ class Manager:
             ops.GetUsage: partial(self._get_usage, dispatcher),
             **HttpSettings(self.store).handlers(),
             **stack_mutations.handlers(self.store),
+            **alert_mutations.handlers(self.store),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
@@ -433,6 +442,10 @@ class Manager:
                 lambda view: check_http_proxy_level(view, self._identity.node_id),
                 parts.dispatcher.nodes_have,
             ).run(),
+            "alerts": lambda: Notifier(
+                self.store, self._identity.node_id, LeaderMailboxes(self.store, parts.problem_list)
+            ).run(),
+            "alert-heartbeats": lambda: heartbeats(self.store, parts.link.read_barrier),
             "root": lambda: RootKeeper(self.store).run(),
         }
 
@@ -452,6 +465,7 @@ class Manager:
             ),
             "node-health": parts.node_health.run,
             "problems": parts.problem_list.run,
+            "quorum-alerts": lambda: self._report_lost_quorum(parts.problem_list),
             "overview": parts.overview_watch.run,
             "ready": lambda: self._say_when_ready(ready, new),
         }
@@ -472,6 +486,10 @@ class Manager:
                 log.info("this manager was removed from the swarm's managers")
                 return
             raise next(error for error in group_error.exceptions if not isinstance(error, _Removed)) from group_error
+
+    async def _report_lost_quorum(self, problem_list: ProblemList) -> None:
+        mailboxes = QuorumMailboxes(self.store, problem_list, self._config.state_dir / QUORUM_ALERTS)
+        await Notifier(self.store, self._identity.node_id, mailboxes).run()
 
     async def _prepare(self, raft: RaftNode) -> None:
         """A new leader's first act: of a new swarm, write the first objects."""

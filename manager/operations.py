@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from api.types.alerts import Destination, SettingsBody, SilenceBody
 from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
@@ -196,6 +197,30 @@ class ClearHistory(Operation, frozen=True, kw_only=True):
     stack: str
 
 
+class AddAlertReceiver(Operation, frozen=True, kw_only=True):
+    """For leaders of level 4, like the next four."""
+
+    name: str
+    destination: Destination
+    replace: bool = False
+
+
+class RemoveAlertReceiver(Operation, frozen=True, kw_only=True):
+    name: str
+
+
+class UpdateAlertSettings(Operation, frozen=True, kw_only=True):
+    change: SettingsBody
+
+
+class AddSilence(Operation, frozen=True, kw_only=True):
+    silence: SilenceBody
+
+
+class RemoveSilence(Operation, frozen=True, kw_only=True):
+    target: str
+
+
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""
 
@@ -252,6 +277,11 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "BeginRevision": (BeginRevision, int),
     "FinishRevision": (FinishRevision, int),
     "ClearHistory": (ClearHistory, None),
+    "AddAlertReceiver": (AddAlertReceiver, None),
+    "RemoveAlertReceiver": (RemoveAlertReceiver, None),
+    "UpdateAlertSettings": (UpdateAlertSettings, None),
+    "AddSilence": (AddSilence, None),
+    "RemoveSilence": (RemoveSilence, None),
     "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name

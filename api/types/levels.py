@@ -39,6 +39,8 @@ TIMELINE_LEVEL = 4
 """The first level whose nodes keep and search logs, and record the timeline and rates."""
 AUDIT_LEVEL = 4
 """The first level whose nodes write an audit log."""
+ALERTS_LEVEL = 4
+"""The first level whose managers store receivers of alerts, and send to them."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

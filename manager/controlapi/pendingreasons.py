@@ -41,7 +41,7 @@ def _given_up(last: Task) -> Waiting | None:
     if last.desired_state is not TaskState.SHUTDOWN or last.status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return None
     policy = last.spec.restart_policy
-    if policy is None or (policy.condition != "none" and not policy.max_attempts):
+    if not last.slot and (policy is None or (policy.condition != "none" and not policy.max_attempts)):
         return None  # the policy never gives up: the node of a global service takes no tasks now
     again = f"docker service update --force {last.service_name} restarts it"
     volumes = writable_local_volumes(last.spec.container_spec.mounts)

@@ -28,6 +28,7 @@ from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
 from manager.overview import failures
+from manager.overview.alertproblems import alert_problems
 from manager.overview.datapaths import path_problems
 from manager.overview.failures import TOLERANCE_NS
 from manager.overview.hostfindings import host_problems
@@ -98,6 +99,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += path_problems(view, observations.usages, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
+    found += alert_problems(view)
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
 

@@ -35,6 +35,8 @@ HOST_CHECKS: Final = {
 
 CHECKS: Final = HOST_CHECKS | {
     "no-leader": Check("managers", FAULT, 15),
+    "alerts": Check("alerts", FAULT, 60),
+    "heartbeat": Check("alerts", FAULT, 60),
     "split": Check("membership", FAULT),
     "daemon": Check("daemon", FAULT),
     "node-down": Check("nodes", FAULT),

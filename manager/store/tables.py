@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
@@ -28,6 +29,8 @@ StoreObject: TypeAlias = (
     | VolumeSet
     | StackLock
     | StackRevision
+    | AlertReceiver
+    | AlertSettings
 )
 
 
@@ -81,6 +84,8 @@ HTTP_ACCESS_CONTROL: Final = Table("http_access_control", HttpAccessControl, lev
 VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
 STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
+ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver, level=4)
+ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings, level=4)
 
 TABLES: Final = {
     table.name: table
@@ -99,6 +104,8 @@ TABLES: Final = {
         VOLUME_SETS,
         STACK_LOCKS,
         STACK_REVISIONS,
+        ALERT_RECEIVERS,
+        ALERT_SETTINGS,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
+from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
 from api.types.secret import Config, Kind, Secret
@@ -29,6 +30,8 @@ T = TypeVar(
     VolumeSet,
     StackLock,
     StackRevision,
+    AlertReceiver,
+    AlertSettings,
 )
 
 

@@ -1,0 +1,67 @@
+"""Receivers of notifications, their settings, and silences (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from aiohttp import web
+
+from api.server.http import Route, empty, read_json, reply, text
+from api.types.alerts import AlertsReport, DeliveryResult, ReceiverBody, SettingsBody, SilenceBody
+
+
+class AlertsBackend(Protocol):
+    async def report(self) -> AlertsReport: ...
+
+    async def add(self, name: str, body: ReceiverBody) -> None: ...
+
+    async def remove(self, name: str) -> None: ...
+
+    async def update(self, body: SettingsBody) -> None: ...
+
+    async def silence(self, body: SilenceBody) -> None: ...
+
+    async def unsilence(self, target: str) -> None: ...
+
+    async def test(self, name: str) -> list[DeliveryResult]: ...
+
+
+def routes(backend: Callable[[], AlertsBackend]) -> list[Route]:
+    """The routes of this area. `backend` fails on a node that is no manager."""
+
+    async def report(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend().report())
+
+    async def add(request: web.Request) -> web.StreamResponse:
+        await backend().add(request.match_info["name"], await read_json(request, ReceiverBody))
+        return empty()
+
+    async def remove(request: web.Request) -> web.StreamResponse:
+        await backend().remove(request.match_info["name"])
+        return empty()
+
+    async def update(request: web.Request) -> web.StreamResponse:
+        await backend().update(await read_json(request, SettingsBody))
+        return empty()
+
+    async def silence(request: web.Request) -> web.StreamResponse:
+        await backend().silence(await read_json(request, SilenceBody))
+        return empty()
+
+    async def unsilence(request: web.Request) -> web.StreamResponse:
+        await backend().unsilence(text(request, "target"))
+        return empty()
+
+    async def test(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend().test(text(request, "receiver")))
+
+    return [
+        Route("GET", "/swarm/alerts", report),
+        Route("POST", "/swarm/alerts/receivers/{name}", add),
+        Route("DELETE", "/swarm/alerts/receivers/{name}", remove),
+        Route("POST", "/swarm/alerts/settings", update),
+        Route("POST", "/swarm/alerts/silences", silence),
+        Route("DELETE", "/swarm/alerts/silences", unsilence),
+        Route("POST", "/swarm/alerts/test", test),
+    ]

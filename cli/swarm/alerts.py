@@ -1,0 +1,219 @@
+"""`shoal alerts`: the swarm's problems, and who is told of them."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from api.client.client import Client, segment
+from api.client.responses import decode
+from api.errors import InvalidArgument, Unavailable
+from api.types.alerts import ALL, TYPES, AlertsReport, DeliveryResult, ReceiverBody, SettingsBody, SilenceBody
+from api.types.overview import Problem, ProblemEntry
+from base.clock import NS, parse_duration
+from cli import output
+from cli.output import printable
+from cli.parser import NODE, SERVICE, STACK, Parser
+from cli.swarm.connection import connect
+
+TEST_S: Final = 90.0
+"""More than a manager waits for a receiver."""
+_FROM_INPUT: Final = "- reads it from standard input, which keeps it out of the shell's history"
+
+
+def main(words: Sequence[str]) -> str:
+    given = _parser().parse(words)
+    with connect(given, changes=given.run not in (_show, _test)) as client:
+        return str(given.run(client, given))
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "alerts",
+        "Show the swarm's problems, and configure the notifications about its faults.",
+        ["", "add ops --type slack https://hooks.slack.com/services/T0/B0/KEY", "test", "silence w1 --for 2h"],
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_target()
+    parser.set_defaults(run=_show)
+    commands = parser.add_subparsers(metavar="COMMAND")
+
+    def command(name: str, run: Callable[[Client, argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
+        description = f"{purpose[0].upper()}{purpose[1:]}."
+        made = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        made.add_target(nested=True)
+        made.set_defaults(run=run)
+        return made
+
+    ls = command("ls", _show, "list problems, receivers and silences (the default)", "")
+    ls.add_argument("--json", action="store_true", default=argparse.SUPPRESS, help="print JSON")
+
+    add = command(
+        "add",
+        _add,
+        "add a receiver",
+        "pager https://example.com/hook",
+        "phone --type ntfy https://ntfy.sh/TOPIC",
+        "mail smtp://USER:PASSWORD@mail.example.com --from shoal@example.com --to ops@example.com",
+    )
+    add.add_argument("name", help="a name of your choice")
+    add.add_argument("url", help=f"its address, with any login; {_FROM_INPUT}")
+    add.add_argument("--type", choices=TYPES, help="default: by the URL for SMTP, Slack and ntfy.sh, else webhook")
+    add.add_argument("--from", dest="sender", default="", metavar="ADDRESS", help="for smtp: the sender")
+    add.add_argument("--to", action="append", default=[], metavar="ADDRESS", help="for smtp: a recipient; repeatable")
+    add.add_argument("--ca-file", metavar="FILE", help="trust these roots instead of the host's")
+    add.add_argument("--replace", action="store_true", help="change the receiver if it exists")
+
+    command("rm", _remove, "remove a receiver", "pager").add_argument("name", help="the receiver")
+
+    test = command("test", _test, "send a test message from this manager, and fail unless it is accepted", "", "pager")
+    test.add_argument("name", nargs="?", default="", help="only to this receiver")
+
+    settings = command("set", _set, "change settings", "--name production", "--heartbeat https://hc-ping.com/KEY")
+    settings.add_argument("--name", help="the swarm's name in messages")
+    settings.add_argument("--delay", type=_seconds, metavar="DURATION", help="how long a fault lasts first (30s)")
+    settings.add_argument("--heartbeat", metavar="URL", help=f"for an outside monitor; '' for none; {_FROM_INPUT}")
+    settings.add_argument("--heartbeat-interval", type=_seconds, metavar="DURATION", help="between heartbeats (1m)")
+
+    target = f"{NODE}|{STACK}|{SERVICE}"
+    silence = command("silence", _silence, "send no faults of something for a time", "w1 --for 2h", f"{ALL} --for 20m")
+    silence.add_argument("target", metavar=target, help=f"also a check, a problem's key, or {ALL}")
+    silence.add_argument("--for", dest="seconds", type=_seconds, default=3600, metavar="DURATION", help="default 1h")
+    silence.add_argument("--comment", default="", help="the reason, for others")
+    unsilence = command("unsilence", _unsilence, "end a silence early", "w1")
+    unsilence.add_argument("target", metavar=target, help="as given to silence")
+    return parser
+
+
+def _seconds(text: str) -> int:
+    try:
+        return int(text[:-1]) * 86400 if re.fullmatch(r"[0-9]+d", text) else parse_duration(text) // NS
+    except (ValueError, OverflowError):
+        raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected one like 90s, 2h or 3d") from None
+
+
+def _url(given: str) -> str:
+    url = printable(sys.stdin.readline().strip() if given == "-" else given)
+    if given == "-" and not url:
+        raise InvalidArgument("standard input has no URL")
+    return url
+
+
+def _type_of(url: str) -> str:
+    starts = {"smtp": "smtp", "https://hooks.slack.com/": "slack", "https://ntfy.sh/": "ntfy"}
+    without_login = re.sub(r"//[^/]*@", "//", url, count=1)
+    return next((type_ for start, type_ in starts.items() if without_login.startswith(start)), "webhook")
+
+
+def _receiver_path(name: str) -> str:
+    if not name or "/" in name:  # a URL in the name's place must not reach the logs
+        raise InvalidArgument("invalid receiver name: the name comes first, then the URL")
+    return f"/swarm/alerts/receivers/{segment(name)}"
+
+
+def _add(client: Client, given: argparse.Namespace) -> str:
+    try:
+        roots = Path(given.ca_file).read_text(errors="replace") if given.ca_file else ""
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {given.ca_file}: {error.strerror}") from None
+    path, url = _receiver_path(given.name), _url(given.url)
+    body = ReceiverBody(
+        type=given.type or _type_of(url),
+        url=url,
+        sender=printable(given.sender),
+        recipients=[printable(each) for each in given.to],
+        ca_certificate=roots,
+        replace=given.replace,
+    )
+    client.request("POST", path, body)
+    return f"receiver {given.name} ({body.type}) is set; check it with {output.program} alerts test {given.name}"
+
+
+def _remove(client: Client, given: argparse.Namespace) -> str:
+    client.request("DELETE", _receiver_path(given.name))
+    return f"receiver {given.name} removed"
+
+
+def _test(client: Client, given: argparse.Namespace) -> str:
+    with client.timeout(TEST_S):
+        results = client.post("/swarm/alerts/test", list[DeliveryResult], receiver=given.name)
+    for each in results:
+        output.say(f"{each.name}: {each.error or 'delivered'}")
+    if failed := [each.name for each in results if each.error]:
+        raise Unavailable(f"the test failed for {', '.join(failed)}")
+    return ""
+
+
+def _set(client: Client, given: argparse.Namespace) -> str:
+    body = SettingsBody(
+        name=given.name and printable(given.name),
+        delay_seconds=given.delay,
+        heartbeat_url=given.heartbeat and _url(given.heartbeat),
+        heartbeat_seconds=given.heartbeat_interval,
+    )
+    if body == SettingsBody():
+        raise InvalidArgument("set needs at least one setting")
+    client.request("POST", "/swarm/alerts/settings", body)
+    return "\n".join(_settings(client.get("/swarm/alerts", AlertsReport)))
+
+
+def _silence(client: Client, given: argparse.Namespace) -> str:
+    body = SilenceBody(target=printable(given.target), seconds=given.seconds, comment=printable(given.comment))
+    client.request("POST", "/swarm/alerts/silences", body)
+    return "\n".join(_silences(client.get("/swarm/alerts", AlertsReport)))
+
+
+def _unsilence(client: Client, given: argparse.Namespace) -> str:
+    client.request("DELETE", "/swarm/alerts/silences", target=printable(given.target))
+    return f"the silence of {printable(given.target)} has ended"
+
+
+def _show(client: Client, given: argparse.Namespace) -> str:
+    content, problems = client.request("GET", "/swarm/alerts"), client.request("GET", "/swarm/troubles")
+    if given.json:
+        return output.as_json(msgspec.json.decode(content) | {"Problems": msgspec.json.decode(problems)})
+    report = decode(content, AlertsReport)
+    sections = (_problems(decode(problems, list[Problem])), _receivers(report), _silences(report), _settings(report))
+    return "\n\n".join(filter(None, map("\n".join, sections)))
+
+
+def _problems(problems: Sequence[Problem]) -> Iterator[str]:
+    def sentence(problem: ProblemEntry) -> str:
+        return printable(f"{problem.what}: {problem.why}" if problem.why else problem.what)
+
+    if not problems:
+        yield "No problems."
+    for each in problems:
+        yield f"{each.severity:<9}{sentence(each)}"
+        lines = [f"- {sentence(consequence)}" for consequence in each.consequences]
+        lines += [f"Hint: {each.hint}"] if each.hint else []
+        yield from (f"{'':<9}{printable(x)}" for x in (*lines, f"Since {output.moment(each.since)}; key {each.key}"))
+
+
+def _receivers(report: AlertsReport) -> Iterator[str]:
+    rows = [
+        (each.name, each.type, str(len(each.open)), str(each.queued), output.moment(each.last_delivery), each.error)
+        for each in report.receivers
+    ]
+    if rows:
+        yield output.table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
+    else:
+        yield f"Nobody is told of faults: add a receiver with {output.program} alerts add"
+
+
+def _silences(report: AlertsReport) -> Iterator[str]:
+    if rows := [(each.target, output.moment(each.until), each.comment) for each in report.silences]:
+        yield output.table([("SILENCED", "UNTIL", "COMMENT"), *rows])
+
+
+def _settings(report: AlertsReport) -> Iterator[str]:
+    yield f"Name:       {printable(report.name)}"
+    yield f"Delay:      {report.delay_seconds} s"
+    failing = f", failing: {printable(report.heartbeat_error)}" if report.heartbeat_error else ""
+    yield f"Heartbeat:  every {report.heartbeat_seconds} s{failing}" if report.heartbeat_seconds else "Heartbeat:  none"

@@ -1,0 +1,1 @@
+"""Notifications about faults (docs/alerts.md)."""

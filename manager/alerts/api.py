@@ -1,0 +1,116 @@
+"""Serves `/swarm/alerts` on any manager: reads here, and writes at the leader."""
+
+from __future__ import annotations
+
+import asyncio
+
+from api.errors import Conflict
+from api.types.alerts import (
+    TEST,
+    AlertReceiver,
+    AlertsReport,
+    DeliveryResult,
+    Destination,
+    Message,
+    ReceiverBody,
+    ReceiverView,
+    SettingsBody,
+    SilenceBody,
+    SilenceView,
+)
+from api.types.levels import ALERTS_LEVEL, Need
+from base.clock import NS, rfc3339nano
+from manager import operations as ops
+from manager.alerts import decide, senders, validate
+from manager.alerts.loop import origin_of
+from manager.alerts.mutations import find_receiver
+from manager.controlapi.control import Leader
+from manager.controlapi.featurelevel import check_level
+from manager.overview.alertproblems import settings_of
+from manager.store.store import Store
+
+
+class AlertsApi:
+    """Satisfies `api.server.routers.alerts.AlertsBackend`."""
+
+    def __init__(self, store: Store, leader: Leader, node_id: str, has_leader: bool) -> None:
+        self._store, self._leader, self._node_id, self._has_leader = store, leader, node_id, has_leader
+
+    async def _execute(self, operation: ops.Operation) -> None:
+        check_level(self._store.view(), Need(ALERTS_LEVEL, "alerts"), self._node_id)
+        await self._leader.execute(operation)
+
+    async def _catch_up(self) -> None:
+        """Without a leader, this manager's copy is the one by which it sends."""
+        if self._has_leader:
+            await self._leader.read_barrier()
+
+    async def add(self, name: str, body: ReceiverBody) -> None:
+        validate.check_name(name)
+        await self._execute(
+            ops.AddAlertReceiver(name=name, destination=validate.destination(body), replace=body.replace)
+        )
+
+    async def remove(self, name: str) -> None:
+        await self._execute(ops.RemoveAlertReceiver(name=name))
+
+    async def update(self, body: SettingsBody) -> None:
+        await self._execute(ops.UpdateAlertSettings(change=body))
+
+    async def silence(self, body: SilenceBody) -> None:
+        await self._execute(ops.AddSilence(silence=body))
+
+    async def unsilence(self, target: str) -> None:
+        await self._execute(ops.RemoveSilence(target=target))
+
+    async def report(self) -> AlertsReport:
+        await self._catch_up()
+        view, now = self._store.view(), self._store.clock.now_ns()
+        settings = settings_of(view)
+        return AlertsReport(
+            name=settings.name,
+            delay_seconds=settings.delay_s,
+            heartbeat_seconds=settings.heartbeat_s if settings.heartbeat is not None else 0,
+            heartbeat_error=settings.heartbeat_error,
+            receivers=[
+                ReceiverView(
+                    name=each.id,
+                    type=each.destination.type,
+                    open=[incident.problem.key for incident in each.mailbox.open],
+                    queued=len(each.mailbox.queue),
+                    last_delivery=_time(each.mailbox.delivered_at),
+                    error=each.mailbox.error,
+                )
+                for each in view.all(AlertReceiver)
+            ],
+            silences=[
+                SilenceView(target=each.target, until=_time(each.until), comment=each.comment)
+                for each in settings.silences
+                if each.until > now
+            ],
+        )
+
+    async def test(self, name: str) -> list[DeliveryResult]:
+        """From this manager, to one receiver; without a name to all, and to the heartbeat's monitor."""
+        await self._catch_up()
+        view = self._store.view()
+        message = decide.new_message(TEST, [], origin_of(view, self._node_id), self._store.clock.now_ns())
+        receivers = [find_receiver(view, name)] if name else view.all(AlertReceiver)
+        attempts = [_attempt(each.id, each.destination, message) for each in receivers]
+        if not name and (heartbeat := settings_of(view).heartbeat) is not None:
+            attempts.append(_attempt("heartbeat", heartbeat, None))
+        if not attempts:
+            raise Conflict("there is no receiver to test: shoal alerts add creates one")
+        return await asyncio.gather(*attempts)
+
+
+async def _attempt(name: str, destination: Destination, message: Message | None) -> DeliveryResult:
+    try:
+        error = await (senders.beat(destination) if message is None else senders.send(destination, message))
+    except senders.DeliveryError as failure:
+        error = str(failure)
+    return DeliveryResult(name=name, error=error or "")
+
+
+def _time(ns: int) -> str:
+    return rfc3339nano(ns - ns % NS) if ns else ""

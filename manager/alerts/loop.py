@@ -1,0 +1,212 @@
+"""Sends faults and their resolutions.
+
+The leader keeps each receiver's mailbox in the Raft log. A manager without a leader can write nothing there, so every
+manager reports that one fault by itself, and keeps its mailboxes for it in a file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import Unavailable
+from api.types.alerts import AlertReceiver, Mailbox, Message
+from api.types.objects import Node
+from api.types.overview import Problem
+from base.atomicfile import write_durably
+from base.clock import NS, parse_time
+from manager.alerts import decide, senders
+from manager.alerts.senders import DeliveryError
+from manager.overview.alertproblems import settings_of
+from manager.overview.problemlist import ProblemList
+from manager.spec.checks import check_of, key
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+
+log = logging.getLogger(__name__)
+
+QUORUM_ALERTS: Final = "alerts.json"
+LOOK_S: Final = 2.0
+RETRY_S, RETRY_MAX_S = 2.0, 60.0
+EXPIRY_NS: Final = 24 * 3600 * NS
+"""A message that a receiver still refuses then is dropped, so that it does not block later ones."""
+
+Change = Callable[[Mailbox], Mailbox]
+
+
+class Mailboxes(Protocol):
+    def get(self, receiver: AlertReceiver) -> Mailbox: ...
+
+    async def change(self, name: str, change: Change) -> None: ...
+
+    async def problems(self) -> list[Problem]:
+        """Those that are reported through these mailboxes."""
+        ...
+
+
+class LeaderMailboxes:
+    def __init__(self, store: Store, problem_list: ProblemList) -> None:
+        self._store, self._problem_list = store, problem_list
+
+    def get(self, receiver: AlertReceiver) -> Mailbox:
+        return receiver.mailbox
+
+    async def change(self, name: str, change: Change) -> None:
+        def put(batch: Batch) -> None:
+            if (receiver := batch.view.get(AlertReceiver, name)) is not None:
+                batch.put(replace(receiver, mailbox=change(receiver.mailbox)))
+
+        await self._store.update(Component.MANAGER, put)
+
+    async def problems(self) -> list[Problem]:
+        return [each for each in await self._problem_list.look() if check_of(each) != "no-leader"]
+
+
+class QuorumMailboxes:
+    def __init__(self, store: Store, problem_list: ProblemList, path: Path) -> None:
+        self._store, self._problem_list, self._path = store, problem_list, path
+        self._writing = asyncio.Lock()
+        self._mailboxes: dict[str, Mailbox] = {}
+        with suppress(OSError, msgspec.DecodeError):  # at worst, one message is repeated or one resolution is missing
+            self._mailboxes = msgspec.json.decode(path.read_bytes(), type=dict[str, Mailbox])
+
+    def get(self, receiver: AlertReceiver) -> Mailbox:
+        return self._mailboxes.get(receiver.id, Mailbox())
+
+    async def change(self, name: str, change: Change) -> None:
+        async with self._writing:
+            kept = {each.id: self.get(each) for each in self._store.view().all(AlertReceiver)}
+            self._mailboxes = kept | {name: change(kept.get(name, Mailbox()))}
+            try:
+                await asyncio.to_thread(write_durably, self._path, msgspec.json.encode(self._mailboxes))
+            except OSError as error:  # which may be why there is no quorum
+                log.warning("failed to save sent alerts path=%s reason=%s", self._path, error)
+
+    async def problems(self) -> list[Problem]:
+        found = [] if self._problem_list.leading() else await self._problem_list.look()
+        return [each for each in found if check_of(each) == "no-leader"]
+
+
+def origin_of(view: View, node_id: str) -> decide.Origin:
+    node = view.get(Node, node_id)
+    name = node.description.hostname if node is not None and node.description is not None else node_id
+    return decide.Origin(settings_of(view).name, name)
+
+
+class Notifier:
+    """Each receiver gets its messages in order, and none waits for another receiver."""
+
+    def __init__(self, store: Store, node_id: str, mailboxes: Mailboxes) -> None:
+        self._store, self._node_id, self._mailboxes = store, node_id, mailboxes
+
+    async def run(self) -> None:
+        timers = decide.Timers(self._store.clock.now_ns())
+        deliveries: dict[str, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                if not self._store.view().all(AlertReceiver):
+                    continue
+                await self._plan(timers)
+                deliveries = {name: task for name, task in deliveries.items() if not task.done()}
+                for each in self._store.view().all(AlertReceiver):
+                    if each.id not in deliveries and self._mailboxes.get(each).queue:
+                        deliveries[each.id] = group.create_task(self._deliver(each.id), name=f"alerts {each.id}")
+
+    async def _plan(self, timers: decide.Timers) -> None:
+        problems = await self._mailboxes.problems()
+        view, now = self._store.view(), self._store.clock.now_ns()
+        settings = settings_of(view)
+        timers.look(problems, settings.delay_s * NS, now)
+
+        def wanted(name: str, fault: Problem) -> bool:
+            return fault.key != key("alerts", name) and not decide.is_silenced(view, settings.silences, fault, now)
+
+        for receiver in view.all(AlertReceiver):
+            plan = partial(
+                decide.planned,
+                timers=timers,
+                wanted=partial(wanted, receiver.id),
+                origin=origin_of(view, self._node_id),
+                delay_ns=settings.delay_s * NS,
+                now=now,
+            )
+            if plan(mailbox := self._mailboxes.get(receiver)) != mailbox:
+                await self._record(receiver.id, plan)
+
+    async def _deliver(self, name: str) -> None:
+        """Until the queue is empty."""
+        pause_s = RETRY_S
+        while (receiver := self._store.view().get(AlertReceiver, name)) and (
+            queue := self._mailboxes.get(receiver).queue
+        ):
+            message = queue[0]
+            try:
+                complaint = await senders.send(receiver.destination, message)
+            except DeliveryError as error:
+                await self._failed(receiver, message, str(error))
+                await self._pause(receiver, pause_s)
+                pause_s = min(2 * pause_s, RETRY_MAX_S)
+            else:
+                log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
+                now, pause_s = self._store.clock.now_ns(), RETRY_S
+                await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
+
+    async def _failed(self, receiver: AlertReceiver, message: Message, error: str) -> None:
+        if error != self._mailboxes.get(receiver).error:
+            log.warning("failed to send an alert receiver=%s reason=%s", receiver.id, error)
+            await self._record(receiver.id, lambda mailbox: replace(mailbox, error=error))
+        if self._store.clock.now_ns() - parse_time(message.time) > EXPIRY_NS:
+            log.error("dropping an alert receiver=%s id=%s reason=%s", receiver.id, message.id, error)
+            await self._record(
+                receiver.id, lambda box: replace(box, queue=[x for x in box.queue if x.id != message.id])
+            )
+
+    async def _pause(self, receiver: AlertReceiver, seconds: float) -> None:
+        """Ends early when the user corrects or removes the receiver."""
+        for _ in range(round(seconds / RETRY_S)):
+            await asyncio.sleep(RETRY_S)
+            present = self._store.view().get(AlertReceiver, receiver.id)
+            if present is None or present.destination != receiver.destination:
+                return
+
+    async def _record(self, name: str, change: Change) -> None:
+        """Giving up after a delivery would repeat the message. The end of the term cancels this."""
+        while True:
+            with suppress(Unavailable):
+                return await self._mailboxes.change(name, change)
+            await asyncio.sleep(RETRY_S)
+
+
+async def heartbeats(store: Store, confirm_quorum: Callable[[], Awaitable[object]]) -> None:
+    """On the leader. An outside monitor notices when these stop."""
+    last, last_s = None, 0.0
+    while True:
+        await asyncio.sleep(LOOK_S)
+        settings, now_s = settings_of(store.view()), store.clock.monotonic()
+        period_s = min(settings.heartbeat_s, 5 * RETRY_S) if settings.heartbeat_error else settings.heartbeat_s
+        if settings.heartbeat is None or (settings.heartbeat == last and now_s - last_s < period_s - LOOK_S / 2):
+            continue
+        await confirm_quorum()
+        last, last_s, error = settings.heartbeat, now_s, ""
+        try:
+            await senders.beat(last)
+        except DeliveryError as failure:
+            error = str(failure)
+        if error != settings.heartbeat_error:
+            log.log(logging.WARNING if error else logging.INFO, "alert heartbeat result=%s", error or "sent")
+            await store.update(Component.MANAGER, partial(_record_heartbeat, error))
+
+
+def _record_heartbeat(error: str, batch: Batch) -> None:
+    if (settings := settings_of(batch.view)).heartbeat is not None:
+        batch.put(replace(settings, heartbeat_error=error))

@@ -1,0 +1,86 @@
+"""The leader's operations on receivers, settings and silences."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, NotFound
+from api.types.alerts import AlertReceiver, AlertSettings
+from manager import operations as ops
+from manager.alerts import validate
+from manager.overview.alertproblems import settings_of
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+
+RECEIVERS_MAX: Final = 10
+SILENCES_MAX: Final = 100
+
+
+def handlers(store: Store) -> ops.Handlers:
+    async def run(change: Callable[[Any, Batch], None], operation: ops.Operation) -> None:
+        await store.update(Component.CONTROL_API, partial(change, operation))
+
+    return {
+        ops.AddAlertReceiver: partial(run, _add),
+        ops.RemoveAlertReceiver: partial(run, _remove),
+        ops.UpdateAlertSettings: partial(run, _update),
+        ops.AddSilence: partial(run, _silence),
+        ops.RemoveSilence: partial(run, _unsilence),
+    }
+
+
+def find_receiver(view: View, name: str) -> AlertReceiver:
+    if (found := view.get(AlertReceiver, name)) is None:
+        raise NotFound("no receiver has this name: shoal alerts lists them")
+    return found
+
+
+def _add(operation: ops.AddAlertReceiver, batch: Batch) -> None:
+    present = batch.view.get(AlertReceiver, operation.name)
+    if present is None:
+        if len(batch.view.all(AlertReceiver)) >= RECEIVERS_MAX:
+            raise Conflict(f"a swarm can have at most {RECEIVERS_MAX} receivers")
+        batch.put(AlertReceiver(id=operation.name, destination=operation.destination))
+    elif operation.replace:
+        batch.put(replace(present, destination=operation.destination, mailbox=replace(present.mailbox, error="")))
+    elif present.destination != operation.destination:
+        raise Conflict(f"receiver {operation.name} already exists: --replace changes it")
+
+
+def _remove(operation: ops.RemoveAlertReceiver, batch: Batch) -> None:
+    batch.delete(find_receiver(batch.view, operation.name))
+    _put(batch, settings_of(batch.view))
+
+
+def _update(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
+    _put(batch, validate.changed(settings_of(batch.view), operation.change))
+
+
+def _silence(operation: ops.AddSilence, batch: Batch) -> None:
+    settings, new = settings_of(batch.view), validate.silence(batch.view, operation.silence, batch.now)
+    others = [each for each in settings.silences if each.target != new.target and each.until > batch.now]
+    if len(others) >= SILENCES_MAX:
+        raise Conflict(f"a swarm can have at most {SILENCES_MAX} silences")
+    _put(batch, replace(settings, silences=[*others, new]))
+
+
+def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
+    settings = settings_of(batch.view)
+    others = [each for each in settings.silences if each.target != operation.target]
+    if others == settings.silences:
+        raise NotFound("no silence has this target: shoal alerts lists them")
+    _put(batch, replace(settings, silences=others))
+
+
+def _put(batch: Batch, settings: AlertSettings) -> None:
+    """Default settings leave no record, which would keep managers of an older release from joining."""
+    settings = replace(settings, silences=[each for each in settings.silences if each.until > batch.now])
+    if settings != AlertSettings(meta=settings.meta):
+        batch.put(settings)
+    elif settings.meta.version:
+        batch.delete(settings)

@@ -1,0 +1,121 @@
+"""Checks users' receivers, settings and silences. Raises InvalidArgument, which never quotes an address. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+from urllib.parse import SplitResult, unquote, urlsplit
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from api.types.alerts import ALL, TYPES, AlertSettings, Destination, ReceiverBody, SettingsBody, Silence, SilenceBody
+from api.types.objects import Node, Service
+from api.types.stacks import STACK_LABEL
+from base.clock import NS
+from manager.httpproxy.x509 import read_roots
+from manager.spec.checks import CHECKS
+from manager.store.view import View
+
+RECIPIENTS_MAX: Final = 20
+TEXT_MAX: Final = 200
+ROOTS_BYTES_MAX: Final = 100_000
+SILENCE_MAX_S: Final = 30 * 24 * 3600
+_HTTP: Final = ("https", "http")
+_SMTP: Final = ("smtp", "smtps", "smtp+plain")
+_ADDRESS: Final = re.compile(r"[\w+'-]+(\.[\w+'-]+)*@[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*", re.ASCII)
+
+
+def check_name(name: str) -> None:
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", name) or name == "heartbeat":
+        raise InvalidArgument("invalid receiver name: use up to 63 letters, digits, _, . and -, but not 'heartbeat'")
+
+
+def destination(body: ReceiverBody) -> Destination:
+    if body.type not in TYPES:
+        raise InvalidArgument(f"invalid receiver type: choose from {', '.join(TYPES)}")
+    url = _url(body.url, _SMTP if body.type == "smtp" else _HTTP)
+    if body.type == "smtp":
+        _check_mail(url, body)
+    elif body.sender or body.recipients:
+        raise InvalidArgument("only the type smtp has a sender and recipients")
+    elif body.type == "ntfy" and not url.path.strip("/"):
+        raise InvalidArgument("the URL of ntfy must end with the topic")
+    return Destination(
+        type=body.type, url=body.url, sender=body.sender, recipients=body.recipients, ca_pem=_roots(body.ca_certificate)
+    )
+
+
+def _url(text: str, schemes: Collection[str]) -> SplitResult:
+    try:
+        url = urlsplit(text)
+        (url.hostname or "").encode("idna")
+        if url.hostname and url.port != 0 and re.fullmatch(r"[a-z+]+://[!-~]{1,2000}", text) and url.scheme in schemes:
+            return url
+    except ValueError:
+        pass
+    starts = " or ".join(f"{each}://" for each in schemes)
+    raise InvalidArgument(f"invalid URL: expected {starts} and a host, with special characters percent-encoded")
+
+
+def _check_mail(url: SplitResult, body: ReceiverBody) -> None:
+    if url.path.strip("/") or url.query or url.fragment:
+        raise InvalidArgument(
+            "an SMTP URL has only a login, a host and a port; percent-encode /, ? and # in a password"
+        )
+    if url.username and url.scheme == "smtp+plain":
+        raise InvalidArgument("a login needs encryption: use smtp:// or smtps://")
+    if not unquote(url.netloc).isascii():
+        raise InvalidArgument("an SMTP login must be ASCII")
+    if not body.sender or not 0 < len(body.recipients) <= RECIPIENTS_MAX:
+        raise InvalidArgument(f"mail needs a sender (--from) and 1 to {RECIPIENTS_MAX} recipients (--to)")
+    if not all(len(each) <= TEXT_MAX and _ADDRESS.fullmatch(each) for each in (body.sender, *body.recipients)):
+        raise InvalidArgument("invalid email address: expected one like ops@example.com, without a display name")
+
+
+def _roots(text: str) -> str:
+    try:
+        if len(text) <= ROOTS_BYTES_MAX:
+            return read_roots(text.encode()).decode() if text else ""
+    except ValueError:
+        pass
+    raise InvalidArgument(f"the CA file must have certificates in PEM format, and at most {ROOTS_BYTES_MAX} bytes")
+
+
+def changed(settings: AlertSettings, body: SettingsBody) -> AlertSettings:
+    if body.name is not None:
+        settings = replace(settings, name=_text("name", body.name) or AlertSettings().name)
+    if body.delay_seconds is not None:
+        settings = replace(settings, delay_s=_seconds("delay", body.delay_seconds, 1, 3600))
+    if body.heartbeat_seconds is not None:
+        settings = replace(settings, heartbeat_s=_seconds("heartbeat interval", body.heartbeat_seconds, 2, 86400))
+    if body.heartbeat_url:
+        _url(body.heartbeat_url, _HTTP)
+    if body.heartbeat_url is not None:
+        heartbeat = Destination(url=body.heartbeat_url) if body.heartbeat_url else None
+        settings = replace(settings, heartbeat=heartbeat, heartbeat_error="")
+    return settings
+
+
+def silence(view: View, body: SilenceBody, now: int) -> Silence:
+    """A mistyped target would silence nothing, so it must exist."""
+    names = {ALL, *(node.description.hostname for node in view.all(Node) if node.description is not None)}
+    for service in view.all(Service):
+        names |= {service.spec.name, service.spec.labels.get(STACK_LABEL, ALL)}
+    if _text("target", body.target) not in names and body.target.partition("/")[0] not in CHECKS:
+        raise InvalidArgument(f"{body.target!r} is no node, stack, service, check or key of a problem, and not '{ALL}'")
+    until = now + _seconds("duration", body.seconds, 1, SILENCE_MAX_S) * NS
+    return Silence(target=body.target, until=until, comment=_text("comment", body.comment))
+
+
+def _seconds(field: str, value: int, least: int, most: int) -> int:
+    if not least <= value <= most:
+        raise InvalidArgument(f"invalid {field}: expected {least} to {most} seconds")
+    return value
+
+
+def _text(field: str, value: str) -> str:
+    if len(value) > TEXT_MAX or not value.isprintable():
+        raise InvalidArgument(f"invalid {field}: expected at most {TEXT_MAX} printable characters")
+    return value

@@ -1,0 +1,24 @@
+"""Problems of the notifications themselves. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.types.alerts import SETTINGS_ID, AlertReceiver, AlertSettings
+from api.types.overview import Problem
+from manager.spec.checks import swarm_problem
+from manager.store.view import View
+
+
+def settings_of(view: View) -> AlertSettings:
+    return view.get(AlertSettings, SETTINGS_ID) or AlertSettings()
+
+
+def alert_problems(view: View) -> Iterator[Problem]:
+    for each in view.all(AlertReceiver):
+        if each.mailbox.error:
+            hint = f"check the receiver with shoal alerts test {each.id}; shoal alerts add --replace corrects it"
+            yield swarm_problem("alerts", f"Alerts do not reach {each.id}", each.mailbox.error, hint, part=each.id)
+    if error := settings_of(view).heartbeat_error:
+        hint = "check the monitor, or correct its address with shoal alerts set --heartbeat"
+        yield swarm_problem("heartbeat", "The heartbeat does not reach its monitor", error, hint)

@@ -1,0 +1,371 @@
+"""The drill: ordinary operation sends nothing, and each incident sends one message and one resolution.
+
+The receiver runs on the lab's registry host, which no incident touches. Incidents that do not affect each other run at
+the same time.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import pytest
+
+from api.types.overview import FAULT
+from base.clock import NS, parse_time
+from lab import swarm
+from lab.lab import Lab, running
+from lab.network import REGISTRY
+from lab.paths import VENV_BIN
+from lab.wait import until
+from tests.e2e.client import Docker
+from tests.e2e.conftest import RUN
+from tests.support import alertreceiver
+
+pytestmark = pytest.mark.timeout(900)
+HOOK = f"http://{REGISTRY}:8099/hook"
+DATA = "/var/lib/shoal"
+SERVE = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
+FAIL_REQUESTS = "mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; printf '#!/bin/sh\\necho Status: 500\\necho\\n' >x; chmod +x x; "
+SLEEP = ("busybox", "sleep", "1d")
+QUICK = ("--stop-grace-period=1s", "--no-resolve-image", "-d")
+
+
+class Newest(Docker):
+    def environment(self) -> dict[str, str]:
+        return super().environment() | {"DOCKER_API_VERSION": "1.41"}
+
+
+class Drill:
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.docker = Newest(lab.socket("m1"))
+        self.checked = 0
+
+    def sh(self, host: str, script: str) -> str:
+        done = self.lab.run(host, "sh", "-c", script)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def alerts(self, words: str) -> str:
+        return self.sh("m1", f"{VENV_BIN / 'shoal'} alerts {words}")
+
+    def create(self, name: str, *words: str, on: str = "") -> None:
+        where = [f"--constraint=node.hostname=={on}"] if on else []
+        self.docker.ok("service", "create", *QUICK, f"--name={name}", *where, *words)
+
+    def update(self, name: str, *words: str) -> None:
+        self.docker.ok("service", "update", "-d", "--no-resolve-image", *words, name)
+
+    def messages(self) -> list[dict[str, Any]]:
+        """Those that no check has accounted for."""
+        lines = self.sh("registry", "cat /run/alerts.jsonl").splitlines()
+        return [json.loads(line) for line in lines[self.checked :]]
+
+    def told(self, status: str) -> list[dict[str, Any]]:
+        return [each for message in self.messages() if message["Status"] == status for each in message["Problems"]]
+
+    def problems(self) -> list[dict[str, Any]]:
+        return list(self.docker.http("GET", "/swarm/troubles").value)
+
+    def wait_running(self, *names: str) -> None:
+        def runs() -> bool:
+            reports = {each["Name"]: each for each in self.docker.http("GET", "/swarm/status").value}
+            return all(
+                each["RunningTasks"] == each["DesiredTasks"] > 0
+                and (each["Rollout"] or {}).get("State") != "updating"
+                for each in map(reports.__getitem__, names)
+            )
+
+        until(runs, timeout_s=120, what=f"{names} to run", interval_s=0.5)
+
+    def wait_for(self, status: str, names: Mapping[str, str], timeout_s: float) -> None:
+        def all_told() -> bool:
+            return names.keys() <= {name_of(each) for each in self.told(status)}
+
+        with suppress(Exception):
+            until(all_told, timeout_s=timeout_s, what=status, interval_s=1)
+        assert all_told(), json.dumps([self.messages(), self.problems()], indent=1)
+
+    def expect_faults(self, texts: Mapping[str, str], timeout_s: float = 120) -> None:
+        """`texts`: by `check:name`, a part of each sentence."""
+        self.wait_for("firing", texts, timeout_s)
+        for message in self.messages():
+            for each in message.get("Problems", []):
+                assert texts.get(name_of(each), "not expected") in each["What"], message["Text"]
+                assert (
+                    parse_time(message["Time"]) - parse_time(each["Since"]) < 120 * NS or "run-overdue" in each["Key"]
+                )
+
+    def expect_resolutions(self, texts: Mapping[str, str], timeout_s: float = 150) -> None:
+        """And nothing else since the last call: each incident once, with the same key and start time."""
+        self.wait_for("resolved", texts, timeout_s)
+        firing, resolved = (
+            sorted((name_of(each), each["Key"], each["Since"]) for each in self.told(status))
+            for status in ("firing", "resolved")
+        )
+        assert ([each[0] for each in firing], resolved) == (sorted(texts), firing)
+        self.checked += len(self.messages())
+
+    def expect_silence(self) -> None:
+        """A fault that is no longer listed cannot be sent any more, and the queue shows what is on its way."""
+        until(lambda: all(each["Severity"] != FAULT for each in self.problems()), timeout_s=60, what="no fault")
+        (receiver,) = self.docker.http("GET", "/swarm/alerts").value["Receivers"]
+        assert (self.messages(), receiver["Open"], receiver["Queued"]) == ([], [], 0)
+
+    def wait_down(self, host: str) -> dict[str, Any]:
+        def look() -> dict[str, Any] | None:
+            return next((each for each in self.problems() if each["What"] == f"Node {host} is down"), None)
+
+        return until(look, timeout_s=90, what=f"{host} to be down", interval_s=0.5)
+
+    def leader(self) -> str:
+        rows = self.docker.ok("node", "ls", "--format={{.Hostname}} {{.ManagerStatus}}").splitlines()
+        return next(row.split()[0] for row in rows if row.endswith("Leader"))
+
+    @contextmanager
+    def background(self, host: str, *argv: str) -> Iterator[None]:
+        """The process ends with its standard input."""
+        script = ["sh", "-c", '"$@" </dev/null >/dev/null & read _; kill $!', "sh", *argv]
+        with subprocess.Popen(self.lab.command(host, script), env=self.lab.environment(), stdin=subprocess.PIPE):
+            yield
+
+
+def name_of(problem: Mapping[str, Any]) -> str:
+    return f"{problem['Key'].partition('/')[0]}:{problem.get('Name', '')}"
+
+
+def route(name: str, port: int = 80) -> tuple[str, ...]:
+    return tuple(f"--label=shoal.http.{each}" for each in (f"host={name}.test", f"port={port}", "tls=off"))
+
+
+@contextmanager
+def drill_on(name: str, managers: int) -> Iterator[Drill]:
+    with running(f"{RUN}-{name}", managers=managers, workers=1) as lab:
+        swarm.form(lab)
+        found = Drill(lab)
+        found.sh("registry", "touch /run/alerts.jsonl")
+        with found.background("registry", sys.executable, alertreceiver.__file__, "8099", "/run/alerts.jsonl"):
+            until(lambda: lab.run("m1", "curl", "-s", HOOK).returncode == 0, timeout_s=30, what="the receiver")
+            found.sh("m1", f"echo {HOOK} | {VENV_BIN / 'shoal'} alerts add hook -")
+            assert found.alerts("test") == "hook: delivered\n"
+            found.checked = 1
+            yield found
+
+
+def test_a_reboot_sends_nothing_and_a_lost_node_one_message_and_one_resolution() -> None:
+    with drill_on("alert", managers=1) as drill:
+        drill.docker.ok("swarm", "update", "--dispatcher-heartbeat=2s")
+        drill.create("db", *SLEEP, on="w1")
+        drill.wait_running("db")
+        drill.alerts("set --delay 3s")
+
+        drill.lab.shut_down("w1")
+        assert drill.wait_down("w1")["Severity"] == "warning"
+        drill.lab.start("w1")
+        swarm.wait_ready(drill.lab, 2)
+        drill.wait_running("db")
+        drill.expect_silence()
+
+        drill.lab.power_off("w1")
+        drill.expect_faults(lost := {"node-down:w1": "Node w1 is down"})
+        shown = drill.alerts("")
+        assert "fault    Node w1 is down" in shown
+        assert REGISTRY not in shown + drill.alerts("--json")
+        drill.lab.start("w1")
+        drill.expect_resolutions(lost)
+
+
+# --- the whole drill --------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def whole() -> Iterator[Drill]:
+    with drill_on("drill", managers=3) as drill:
+        drill.docker.ok("network", "create", "-d", "overlay", "back")
+        yield drill
+
+
+@pytest.fixture
+def drill(whole: Drill) -> Iterator[Drill]:
+    whole.checked += len(whole.messages())
+    yield whole
+    if services := whole.docker.ok("service", "ls", "-q").split():
+        whole.docker.ok("service", "rm", *services)
+
+
+@pytest.mark.thorough
+def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
+    lab, docker = drill.lab, drill.docker
+    drill.alerts("set --delay 10s")
+    health = ("--health-cmd=wget -qO- localhost", "--health-interval=2s", "--health-start-period=100s")
+    drill.create("slow", *route("slow"), *health, "busybox", "sh", "-c", f"sleep 70; {SERVE}", on="m2")
+    drill.create("web", *route("web"), "--replicas=2", "--update-order=start-first", "busybox", "sh", "-c", SERVE)
+    drill.create("agent", "--mode=global", "--network=back", *SLEEP)
+    drill.create("pinned", *route("pinned"), "busybox", "sh", "-c", SERVE, on="w1")
+    drill.create("cache", "--mount=src=cache,dst=/cache", "--replicas=4", *SLEEP)
+    drill.create("periodic", "--restart-delay=30s", "busybox", "sleep", "2")
+    drill.create("cron", "--mode=replicated-job", "--label=shoal.schedule=* * * * *", "busybox", "true")
+    drill.create("job", "--mode=replicated-job", "busybox", "true")
+    drill.wait_running("web", "agent", "pinned", "cache")
+    for change in ("--env-add=A=1", "--replicas=0", "--replicas=2"):
+        drill.update("web", change)
+        if change != "--replicas=0":
+            drill.wait_running("web")
+
+    for _ in range(3):
+        lab.shut_down("w1")
+        assert drill.wait_down("w1")["Severity"] == "warning"
+        lab.start("w1")
+        swarm.wait_ready(lab, 4)
+        drill.wait_running("pinned", "agent")
+
+    docker.ok("node", "update", "--availability=drain", "w1")
+    lab.power_off("w1")
+    assert drill.wait_down("w1")["Severity"] == "warning"
+    lab.start("w1")
+    swarm.wait_ready(lab, 4)
+
+    lab.stop(leader := drill.leader())
+    lab.start(leader)
+    swarm.wait_ready(lab, 4)
+    drill.wait_running("slow")
+    docker.ok("node", "update", "--availability=drain", "m3")
+    lab.shut_down("m3")
+    assert drill.wait_down("m3")["Severity"] == "warning"
+    lab.start("m3")
+    swarm.wait_ready(lab, 4)
+    for node in ("w1", "m3"):
+        docker.ok("node", "update", "--availability=active", node)
+    drill.wait_running("slow", "web", "agent", "pinned", "cache")
+    drill.expect_silence()
+
+
+@pytest.mark.thorough
+def test_incidents_of_services(drill: Drill) -> None:
+    """With the default delay."""
+    drill.alerts("set --delay 30s")
+    job, minutely = "--mode=replicated-job", "--label=shoal.schedule=* * * * *"
+    drill.create("hangs", job, minutely, *SLEEP)
+    drill.create("oom", "--limit-memory=16m", "busybox", "sh", "-c", "sleep 40; exec tail /dev/zero")
+    drill.create("slow-crash", "busybox", "sh", "-c", "sleep 45; exit 3")
+    drill.create("crash", "busybox", "sh", "-c", "sleep 2; exit 3")
+    drill.create("cron", job, minutely, "--restart-condition=none", "busybox", "false")
+    drill.create("errors", *route("errors"), "busybox", "sh", "-c", FAIL_REQUESTS + SERVE)
+    drill.create("port", *route("port", 81), "busybox", "sh", "-c", SERVE)
+    drill.create("sick", *route("sick"), "--health-cmd=false", "--health-interval=20s", *SLEEP)
+    drill.create("image", f"{REGISTRY}:5000/absent:1")
+    drill.create("rollback", "--update-failure-action=rollback", *SLEEP)
+    syslog = ("--log-driver=syslog", f"--log-opt=syslog-address=tcp://{REGISTRY}:8514")
+    listen = "import socket, time; s = socket.create_server(('', 8514)); time.sleep(600)"
+    with drill.background("registry", sys.executable, "-c", listen):
+        drill.create("logs", *syslog, "busybox", "sh", "-c", "while sleep 1; do date; done")
+        drill.wait_running("logs", "errors", "port", "rollback")
+    drill.update("rollback", "--args=false")
+    incidents = {
+        "run-overdue:hangs": "The scheduled run of hangs has not ended",
+        "crash-loop:oom": "oom runs out of memory after 4",
+        "crash-loop:slow-crash": "slow-crash exits with code 3 after 4",
+        "crash-loop:crash": "crash exits with code 3 after ",
+        "run-failed:cron": "The last run of cron failed",
+        "http-errors:errors": "errors fails 100% of its requests",
+        "route:port": "Requests for port get a 503",
+        "site-down:sick": "The site sick.test is down",
+        "crash-loop:image": "image cannot pull its image",
+        "update:rollback": "The update of rollback failed, and was rolled back",
+        "log-receiver:logs": "logs: the syslog receiver of its logs is unreachable",
+    }
+    url = f"http://{drill.lab.host('m2').address}/cgi-bin/x"
+    requests = f"while sleep 1; do for site in errors port; do curl -sm5 -H Host:$site.test {url}; done; done"
+    with drill.background("registry", "sh", "-c", requests):
+        drill.expect_faults(incidents, timeout_s=270)
+        drill.lab.stop(leader := drill.leader())  # a new leader repeats nothing
+        drill.lab.start(leader)
+        swarm.wait_ready(drill.lab, 4)
+        drill.update("errors", "--args=sh -c '" + SERVE + "'")
+        drill.update("port", "--label-add=shoal.http.port=80")
+        drill.update("sick", "--no-healthcheck", "--args=sh -c '" + SERVE + "'")
+        drill.update("image", "--image=busybox", "--args=sleep 1d")
+        drill.update("logs", "--log-driver=json-file")
+        for name in ("oom", "slow-crash", "crash"):
+            drill.update(name, "--args=sleep 1d")
+        for name in ("hangs", "cron"):
+            drill.update(name, "--args=true", "--force")
+        drill.update("rollback", "--env-add=FIXED=1")
+        drill.expect_resolutions(incidents)
+
+
+@pytest.mark.thorough
+def test_incidents_of_hosts(drill: Drill) -> None:
+    lab = drill.lab
+    drill.alerts("set --delay 10s")
+    drill.create("agent", "--mode=global", "--network=back", *SLEEP)
+    disk = "dst=/data,src=small,volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size=10m"
+    drill.create("db", f"--mount={disk}", *SLEEP, on="m2")
+    drill.wait_running("agent", "db")
+    lab.stop("w1")
+    drill.sh("w1", f"mkdir /run/old && cp -a {DATA}/swarm /run/old && mount -t tmpfs -o size=8g,nr_inodes=1m x {DATA}")
+    drill.sh("w1", f"cp -a /run/old/swarm {DATA}")
+    drill.lab.start("w1")
+    swarm.wait_ready(lab, 4)
+
+    drill.sh("m2", "docker exec $(docker ps -qf name=db) sh -c 'head -c 10200000 /dev/zero >/data/big'")
+    drill.sh("w1", f"fallocate -l 100m {DATA}/filler")
+    used_kb, used_inodes = map(int, drill.sh("w1", f"df -k --output=used,iused {DATA}").split()[-2:])
+    drill.sh("w1", f"mkdir {DATA}/many && cd {DATA}/many && seq 5000 | xargs touch")
+    drill.sh("w1", f"mount -o remount,size={used_kb + 6000}k,nr_inodes={used_inodes + 5300} {DATA}")
+    drill.sh(
+        "m3",
+        "nft 'add table inet drill; add chain inet drill in { type filter hook input priority -10; }; "
+        "add rule inet drill in udp dport 4789 drop'",
+    )
+    incidents = {
+        "volume-disk:m2": "the disk of volume small is 9",
+        "disk:w1": "The disk of w1 is 9",
+        "inodes:w1": "inodes are free",
+        "overlay:m3": "Node m3 is unreachable on overlay networks",
+    }
+    drill.expect_faults(incidents)
+    drill.sh("m2", "docker exec $(docker ps -qf name=db) rm /data/big")
+    drill.sh("w1", f"mount -o remount,size=8g,nr_inodes=1m {DATA}")
+    drill.sh("m3", "nft delete table inet drill")
+    drill.expect_resolutions(incidents)
+
+
+@pytest.mark.thorough
+def test_lost_nodes(drill: Drill) -> None:
+    lab = drill.lab
+    drill.alerts("set --delay 10s")
+    drill.create("agent", "--mode=global", "--network=back", *SLEEP)
+    drill.create("db", *route("db"), "busybox", "sh", "-c", SERVE, on="w1")
+    drill.wait_running("agent", "db")
+
+    began = time.monotonic()
+    lab.power_off("w1")
+    drill.expect_faults(worker := {"node-down:w1": "Node w1 is down"})
+    assert time.monotonic() - began < 120
+    consequences = [each["What"] for each in drill.told("firing")[0]["Consequences"]]
+    assert consequences == ["db is missing 1 task", "The site db.test is down"]
+    lab.start("w1")
+    drill.expect_resolutions(worker)
+
+    leader = drill.leader()
+    drill.docker = Newest(lab.socket(survivor := "m2" if leader == "m1" else "m1"))
+    lab.power_off(leader)
+    drill.expect_faults(manager := {f"node-down:{leader}": f" {leader} is "})
+    assert "one more manager ends the quorum" in drill.told("firing")[0]["Why"]
+
+    (second,) = {"m1", "m2", "m3"} - {leader, survivor}
+    lab.power_off(second)
+    drill.expect_faults(both := manager | {"no-leader:": "The swarm has no leader"})
+    began = time.monotonic()
+    assert drill.problems()[0]["Key"] == "no-leader"
+    assert time.monotonic() - began < 5
+    lab.start(second)
+    lab.start(leader)
+    drill.expect_resolutions(both)
