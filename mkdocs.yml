@@ -25,6 +25,7 @@ nav:
       - changing-stacks.md
       - rebalance.md
       - monitoring.md
+      - alerts.md
       - history.md
       - swarm-wide.md
       - access.md

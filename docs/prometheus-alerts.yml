@@ -4,7 +4,7 @@ groups:
     rules:
       - alert: ShoalTrouble
         expr: sum by (about, kind, name) (shoal_trouble) > 0
-        for: 15s
+        for: 5m # longer than a reboot
         labels: {severity: warning}
         annotations:
           summary: "Problem with {{ $labels.about }}: {{ $labels.kind }} {{ $labels.name }}"

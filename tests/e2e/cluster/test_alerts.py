@@ -77,8 +77,7 @@ class Drill:
         def runs() -> bool:
             reports = {each["Name"]: each for each in self.docker.http("GET", "/swarm/status").value}
             return all(
-                each["RunningTasks"] == each["DesiredTasks"] > 0
-                and (each["Rollout"] or {}).get("State") != "updating"
+                each["RunningTasks"] == each["DesiredTasks"] > 0 and (each["Rollout"] or {}).get("State") != "updating"
                 for each in map(reports.__getitem__, names)
             )
 

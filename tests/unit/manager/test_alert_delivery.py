@@ -1,0 +1,210 @@
+"""Deliveries from in-process managers to receivers on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.alerts import TEST, Destination, ReceiverBody, SettingsBody, SilenceBody
+from api.types.swarm import Placement
+from manager.alerts import decide, loop, senders
+from manager.alerts.api import AlertsApi
+from manager.controlapi.featurelevel import kept
+from manager.overview import starttimes
+from manager.spec.checks import CHECKS
+from tests.unit.authority import Authority
+from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec
+
+MESSAGE = decide.new_message(TEST, [], decide.Origin("prod", "m1"), 10**18)
+
+
+class Hook:
+    def __init__(self) -> None:
+        self.addr = free_addr()
+        self.statuses: dict[str, int] = {}
+        self.requests: list[tuple[str, int, Any]] = []
+
+    def url(self, name: str) -> str:
+        return f"http://{self.addr}/{name}?token=hidden"
+
+    async def handle(self, request: web.Request) -> web.Response:
+        name, body = request.match_info["name"], await request.read()
+        status = self.statuses.get(name, 200)
+        self.requests.append((name, status, json.loads(body) if body else None))
+        return web.Response(status=status, text="hidden", headers={"Location": "/elsewhere"})
+
+    def got(self, name: str, check: str = "") -> list[str]:
+        bodies = [body for to, status, body in self.requests if (to, status) == (name, 200)]
+        return [body["Status"] for body in bodies if any(each["Key"].startswith(check) for each in body["Problems"])]
+
+
+@pytest.fixture
+async def hook(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hook]:
+    for name in ("LOOK_S", "RETRY_S", "RETRY_MAX_S"):
+        monkeypatch.setattr(loop, name, 0.1)
+    monkeypatch.setattr(decide, "UNSEEN_NS", 0)
+    monkeypatch.setattr(starttimes, "CHECKS", CHECKS | {"no-leader": CHECKS["no-leader"]._replace(grace_s=0)})
+    found, app = Hook(), web.Application()
+    app.router.add_route("*", "/{name}", found.handle)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", int(found.addr.rpartition(":")[2])).start()
+    yield found
+    await runner.cleanup()
+
+
+def alerts(host: Host) -> AlertsApi:
+    assert host.manager is not None
+    return host.manager.alerts
+
+
+async def break_service(host: Host) -> None:
+    spec = service_spec()
+    template = replace(spec.task_template, placement=Placement(constraints=["node.id==none"]))
+    await host.control().create_service(replace(spec, task_template=template))
+
+
+async def test_a_failed_delivery_is_reported_and_retried_by_the_next_leader(tmp_path: Path, hook: Hook) -> None:
+    async with Swarm(tmp_path) as swarm:
+        second = await swarm.add_manager("m2")
+        hook.statuses["broken"] = 302
+        for name in ("good", "broken"):
+            await alerts(second).add(name, ReceiverBody(url=hook.url(name)))
+        await alerts(second).update(SettingsBody(delay_seconds=1))
+        await break_service(second)
+
+        async def is_recorded() -> bool:
+            good, broken = (await alerts(second).report()).receivers
+            return bool(good.last_delivery and broken.error)
+
+        await swarm.until(is_recorded)
+        before = await second.control().problems()
+        assert ("Alerts do not reach broken", "the server responded with status 302") in [
+            (x.what, x.why) for x in before
+        ]
+        assert b"hidden" not in msgspec.json.encode([before, await alerts(second).report()])
+
+        assert swarm.first.manager is not None
+        await swarm.first.manager.resign()
+        await swarm.until(lambda: second.control_raft().status().is_leader)
+        del hook.statuses["broken"]
+        await swarm.until(lambda: hook.got("broken", "missing-tasks"))
+        (after,) = [each for each in await second.control().problems() if each.name == "web"]
+        assert (after.key, after.since) in [(each.key, each.since) for each in before]
+        await second.control().remove_service("web")
+        await swarm.until(lambda: all("resolved" in hook.got(name, "missing-tasks") for name in ("good", "broken")))
+        assert hook.got("good", "missing-tasks") == hook.got("broken", "missing-tasks") == ["firing", "resolved"]
+        assert "elsewhere" not in [name for name, _, _ in hook.requests]
+
+
+async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_path: Path, hook: Hook) -> None:
+    def of_first() -> list[str]:
+        bodies = [body for name, _, body in hook.requests if name == "ops" and body["Problems"]]
+        ours = [body for body in bodies if body["Manager"] == bodies[0]["Manager"]]
+        return [body["Status"] for body in ours if body["Problems"][0]["Key"] == "no-leader"]
+
+    async with Swarm(tmp_path) as swarm:
+        second = await swarm.add_manager("m2")
+        await alerts(swarm.first).add("ops", ReceiverBody(url=hook.url("ops")))
+        await alerts(swarm.first).update(
+            SettingsBody(delay_seconds=1, heartbeat_url=hook.url("beat"), heartbeat_seconds=2)
+        )
+        await swarm.until(lambda: ("beat", 200, None) in hook.requests)
+        await second.stop_manager()
+        await swarm.until(lambda: hook.got("ops", "no-leader"))
+        beats = hook.requests.count(("beat", 200, None))
+        (record,) = tmp_path.rglob(loop.QUORUM_ALERTS)
+        await swarm.until(lambda: "delivered_at" in record.read_text())
+        await swarm.first.stop_manager()
+        await swarm.first.start_manager()
+        assert [each.error for each in await alerts(swarm.first).test("ops")] == [""]
+        assert hook.requests.count(("beat", 200, None)) == beats
+        await second.start_manager()
+        await swarm.until(lambda: "resolved" in of_first())
+        assert of_first() == ["firing", "resolved"]
+
+
+async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: Path, hook: Hook) -> None:
+    async with Swarm(tmp_path) as swarm:
+        api = alerts(swarm.first)
+        await api.add("ops", ReceiverBody(url=f"http://{free_addr()}/hidden"))
+        assert [each.error for each in await api.test("")] == ["cannot reach the server: connection refused"]
+        with pytest.raises(Conflict):
+            await api.add("ops", ReceiverBody(url=hook.url("ops")))
+        await api.add("ops", ReceiverBody(url=hook.url("ops"), replace=True))
+        assert [each.error for each in await api.test("ops")] == [""]
+        for body in (SilenceBody(target="typo", seconds=60), SilenceBody(target="all")):
+            with pytest.raises(InvalidArgument):
+                await api.silence(body)
+        await api.silence(SilenceBody(target="all", seconds=60))
+        assert [each.target for each in (await api.report()).silences] == ["all"]
+        assert kept(swarm.control_store().view()).level == 4
+        await api.unsilence("all")
+        await api.remove("ops")
+        with pytest.raises(NotFound):
+            await api.remove("ops")
+        assert kept(swarm.control_store().view()).level < 4
+
+
+@pytest.mark.parametrize(
+    ("scheme", "offers_tls", "trusted", "error"),
+    [
+        ("smtp", True, True, ""),
+        ("smtps", True, True, ""),
+        ("smtp", False, True, "does not offer STARTTLS"),
+        ("smtp", True, False, "certificate is not trusted"),
+    ],
+)
+async def test_mail_and_its_login_go_only_to_a_trusted_server(
+    tmp_path: Path, scheme: str, offers_tls: bool, trusted: bool, error: str
+) -> None:
+    authority, tls, heard = Authority.make(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), list[bytes]()
+    authority.issue("localhost", tmp_path / "cert", tmp_path / "key")
+    (authority if trusted else Authority.make()).write(tmp_path / "ca")
+    tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
+    replies = {
+        b"EHLO": b"250-hi\r\n" + b"250-STARTTLS\r\n" * offers_tls + b"250 AUTH PLAIN",
+        b"STAR": b"220 go on",
+        b"AUTH": b"235 ok",
+        b"DATA": b"354 go on",
+    }
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            writer.write(b"220 ready\r\n")
+            while line := await reader.readline():
+                heard.append(line)
+                writer.write(replies.get(line[:4].upper(), b"250 ok") + b"\r\n")
+                if line.upper().startswith(b"STARTTLS"):
+                    await writer.start_tls(tls)
+                elif line.upper().startswith(b"DATA"):
+                    heard.append(await reader.readuntil(b"\r\n.\r\n"))
+                    writer.write(b"250 ok\r\n")
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls if scheme == "smtps" else None) as server:
+        to = Destination(
+            type="smtp",
+            url=f"{scheme}://me:p%40ss@localhost:{server.sockets[0].getsockname()[1]}",
+            sender="a@example.com",
+            recipients=["b@example.com"],
+            ca_pem=(tmp_path / "ca").read_text(),
+        )
+        if error:
+            with pytest.raises(senders.DeliveryError, match=error):
+                await senders.send(to, MESSAGE)
+        else:
+            assert await senders.send(to, MESSAGE) == ""
+    for expected in (base64.b64encode(b"\0me\0p@ss"), b"Subject: [prod] Test message"):
+        assert (expected in b"".join(heard)) == (not error)
