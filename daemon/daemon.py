@@ -13,8 +13,8 @@ from pathlib import Path
 from api.server.access.control import AccessControl
 from api.server.app import App
 from api.server.routers import (
-    audit,
     alerts,
+    audit,
     background,
     build,
     buildkit,
