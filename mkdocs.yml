@@ -10,6 +10,8 @@ nav:
       - command-line.md
       - deploying.md
       - production.md
+      - nodes.md
+      - wireguard.md
       - installing.md
       - migrating.md
       - images.md
@@ -55,6 +57,7 @@ nav:
       - design/network.md
       - design/failover.md
       - design/ipv6.md
+      - design/wireguard.md
       - design/http-proxy.md
       - design/volumes.md
       - design/raft.md

@@ -47,6 +47,7 @@ from api.server.routers import (
     ui,
     unsupported,
     volume,
+    wireguard,
 )
 from api.server.routers import exec as exec_router
 from api.wire.hosts import names_of, split_host
@@ -167,6 +168,7 @@ class Daemon:
             *alerts.routes(lambda: self._swarm.manager().alerts),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
+            *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),
             *node.routes(self._swarm),
             *service.routes(self._swarm, self._images),

@@ -232,12 +232,13 @@ class System:
         volumes = [("Volume", name) for name in self._engine.volumes.drivers_there()]
         logs = [("Log", name) for name in (*DRIVERS, *self._engine.plugins.of_kind(LOG))]
         plugins = [*volumes, *(("Network", name) for name in NETWORK_DRIVERS), *logs]
-        encryption = self._engine.networks.encryption()
+        encryption, wireguard = self._engine.networks.encryption(), self._engine.networks.wireguard
         offered = genericresource.parse(self._config.node_generic_resources)
         return replace(
             describe(with_commit(), labels, plugins),
             encryption=encryption,
-            data_path_mtu=self._engine.networks.prober.path_mtu or SIZES[0],
+            data_path_mtu=min(self._engine.networks.prober.path_mtu or SIZES[0], wireguard.mtu or SIZES[0]),
+            wireguard=wireguard.report,
             generic_resources=offered,
             service_options=self._config.allow_service_options,
         )

@@ -13,6 +13,7 @@ from lab import state as states
 from lab.lab import Lab, ping
 from lab.paths import LabError
 from lab.state import Distance, Engine, alive
+from lab.wireguard import provide
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -122,6 +123,13 @@ def heal(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
     lab.heal(left, right)
 
 
+def wireguard(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
+    """lab wireguard"""
+    for name, host in lab.state().hosts.items():
+        if alive(host.init):
+            provide(lab, name)
+
+
 def sites(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
     """lab sites A,B / C / D"""
     lab.apart(_groups(" ".join(a.sites)), _distance(a))
@@ -228,6 +236,7 @@ def _parser() -> argparse.ArgumentParser:
     sub.add_argument("--keep", action="store_true", help="leave the lab up when the swarm does not form")
     command("down", down, "remove the lab, whatever its state")
     command("status", status, "show the state of each host")
+    command("wireguard", wireguard, "give the hosts wg, and wireguard-go if the kernel has no WireGuard")
     command("list", listing, "list the labs on this machine")
     command("exec", execute, "run a command inside a host: exec m1 -- docker node ls", host=True)
     sub = command("logs", logs, "show a host's engine log", host=True)

@@ -22,6 +22,8 @@ NEWER_HTTP_TOOLS = TOOLS / "newer-http/launchers"
 """haproxy of Debian 13."""
 NEWER_RSYNC = TOOLS / "newer-rsync/launchers"
 """rsync of Debian 13."""
+WIREGUARD_TOOLS = TOOLS / "wireguard/launchers"
+"""Debian 13's `wg` and `wireguard-go`."""
 XFS_TOOLS = TOOLS / "xfs/launchers"
 VENV_BIN = Path(sys.prefix) / "bin"
 

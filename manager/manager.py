@@ -87,6 +87,7 @@ from manager.store.transitions import Component
 from manager.store.view import View
 from manager.tunnels import Tunnels
 from manager.volumes.loop import VolumeController
+from manager.wireguard.loop import WireGuardLoop
 from raft.errors import LogRolledBack, NotLeader
 from raft.node import RaftConfig, RaftNode
 from raft.storage.highwater import mark_as_rolled_back
@@ -377,6 +378,7 @@ class Manager:
             ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
             ops.GetUsage: partial(self._get_usage, dispatcher),
             **HttpSettings(self.store).handlers(),
+            **WireGuardLoop(self.store).handlers(),
             **stack_mutations.handlers(self.store),
             **alert_mutations.handlers(self.store),
         }
@@ -446,6 +448,7 @@ class Manager:
                 self.store, self._identity.node_id, LeaderMailboxes(self.store, parts.problem_list)
             ).run(),
             "alert-heartbeats": lambda: heartbeats(self.store, parts.link.read_barrier),
+            "wireguard": lambda: WireGuardLoop(self.store).run(),
             "root": lambda: RootKeeper(self.store).run(),
         }
 

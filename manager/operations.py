@@ -20,6 +20,7 @@ from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import VolumeSet
+from api.types.wireguard import WireGuardChange
 
 
 class Operation(Record, frozen=True, kw_only=True):
@@ -129,6 +130,12 @@ class MoveMember(Operation, frozen=True, kw_only=True):
 
 class RotateRoot(Operation, frozen=True, kw_only=True):
     """Begin to replace the swarm's root certificate and key (ca/rotation.py)."""
+
+
+class UpdateWireGuard(Operation, frozen=True, kw_only=True):
+    """For leaders of level 4."""
+
+    change: WireGuardChange
 
 
 class UpdateHttpSettings(Operation, frozen=True, kw_only=True):
@@ -264,6 +271,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "LeaveMember": (LeaveMember, None),
     "MoveMember": (MoveMember, None),
     "RotateRoot": (RotateRoot, None),
+    "UpdateWireGuard": (UpdateWireGuard, None),
     "UpdateHttpSettings": (UpdateHttpSettings, None),
     "RenewHttpCertificate": (RenewHttpCertificate, None),
     "GetInternalCa": (GetInternalCa, str),

@@ -40,10 +40,17 @@ class Client:
     the query; None is left out. Only streams may be opened by several threads at once.
     """
 
-    def __init__(self, target: Target, *, version: str = VERSION, timeout_s: float | None = TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        target: Target,
+        *,
+        version: str = VERSION,
+        timeout_s: float | None = TIMEOUT_S,
+        transport: Transport | None = None,
+    ) -> None:
         """`version`: the prefix of paths; with "", the daemon uses its newest."""
         self.target, self.version, self.timeout_s = target, version, timeout_s
-        self.transport: Transport = transport_for(target)
+        self.transport: Transport = transport or transport_for(target)
         self._connection: http.client.HTTPConnection | None = None
 
     def __enter__(self) -> Self:

@@ -44,15 +44,20 @@ class SshTransport:
             *("--", _host_of(url.netloc)),
         ]
         daemon = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
-        self._command = shlex.join(["docker", *daemon, "system", "dial-stdio"])
+        self.command = shlex.join(["docker", *daemon, "system", "dial-stdio"])
+        """On the host, it connects its standard streams to the daemon."""
         self._errors = self._directory / "errors"
         self._processes: list[subprocess.Popen[bytes]] = []
         self._lock = threading.Lock()
 
-    def connect(self) -> socket.socket:
+    def command_line(self, remote: str) -> list[str]:
+        """Runs a command line on the host, over the same connection."""
         options = ["ControlMaster=auto", f"ControlPersist={IDLE_S}", "ConnectTimeout=30", "ServerAliveInterval=15"]
         options += ["RemoteCommand=none", "ClearAllForwardings=yes"]  # the user's settings for interactive logins
-        command = [*self._ssh, "-T", *(f"-o{each}" for each in options), *self._destination, self._command]
+        return [*self._ssh, "-T", *(f"-o{each}" for each in options), *self._destination, remote]
+
+    def connect(self) -> socket.socket:
+        command = self.command_line(self.command)
         ours, theirs = socket.socketpair()
         with self._lock, theirs, self._errors.open("ab") as errors:
             self._processes = [each for each in self._processes if each.poll() is None]

@@ -19,6 +19,7 @@ from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
+from api.types.wireguard import WireGuardChange, WireGuardStatus
 
 NOT_A_MANAGER = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm '
@@ -173,6 +174,10 @@ class ControlBackend(Protocol):
         ...
 
     async def http_report(self) -> HttpReport: ...
+
+    async def wireguard_status(self) -> WireGuardStatus: ...
+
+    async def update_wireguard(self, change: WireGuardChange) -> None: ...
 
     async def update_http_settings(self, change: HttpSettingsChange) -> None: ...
 

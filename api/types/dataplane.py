@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.types.base import Record
 from api.types.httpproxy import HttpListeners, HttpRoute
+from api.types.wireguard import WireGuardPlan
 
 
 class OverlayPool(Record, frozen=True, kw_only=True):
@@ -171,3 +172,4 @@ class OverlayChange(Record, frozen=True, kw_only=True):
     """Ids of removed networks; their services go with them."""
     update_services: list[OverlayService] = []
     remove_services: list[str] = []
+    wireguard: WireGuardPlan | None = None

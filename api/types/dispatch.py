@@ -16,6 +16,7 @@ from api.types.swarm import NetworkSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage, TaskUsage
 from api.types.volumeorders import VolumeOrders
+from api.types.wireguard import WireGuardPlan
 
 
 class SessionRequest(Record, frozen=True, kw_only=True):
@@ -148,6 +149,8 @@ class AssignmentsMessage(Record, frozen=True, kw_only=True):
     update_dependencies: list[Dependency] = msgspec.field(name="update_payloads", default_factory=list)
     """Secrets and configs of the node's tasks."""
     remove_dependencies: list[str] = msgspec.field(name="remove_payloads", default_factory=list)
+    wireguard: WireGuardPlan | None = None
+    """None: unchanged, or off in a complete message."""
 
 
 class GetRootCARequest(Record, frozen=True, kw_only=True):

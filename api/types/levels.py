@@ -41,6 +41,8 @@ AUDIT_LEVEL = 4
 """The first level whose nodes write an audit log."""
 ALERTS_LEVEL = 4
 """The first level whose managers store receivers of alerts, and send to them."""
+WIREGUARD_LEVEL = 4
+"""The first level whose nodes set up WireGuard."""
 LOGS_LEVEL = 1
 """The first level whose nodes send their tasks' logs, and whose leaders gather them."""
 

@@ -13,6 +13,10 @@ from api.types.base import Record
 from api.types.genericresource import GenericResource
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
+from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
+from api.types.wireguard import PORT as WIREGUARD_PORT
+from api.types.wireguard import SUBNET as WIREGUARD_SUBNET
+from api.types.wireguard import Phase, WireGuardMember, WireGuardReport
 
 MISPLACED: Final = "assigned node no longer meets constraints"
 """The error of a task that was stopped because its node has changed."""
@@ -102,6 +106,7 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     """Whether services may have options of `docker run` here (api.wire.runoptions)."""
     data_path_mtu: int = 0
     """The smallest MTU on the paths from this node to other nodes; 0 from earlier releases."""
+    wireguard: WireGuardReport | None = None
 
 
 class NodeState(enum.StrEnum):
@@ -175,6 +180,18 @@ class Node(Record, frozen=True, kw_only=True):
     """The node's daemon announced its stop, so its absence is planned until this time, ns."""
     losses: list[int] = []
     """The latest times at which the node went down unplanned, ns."""
+    wireguard: WireGuardMember | None = None
+
+
+class WireGuardConfig(Record, frozen=True, kw_only=True):
+    """Exists unless WireGuard is off on all nodes."""
+
+    id: str = WIREGUARD_ID
+    meta: Meta = Meta()
+    enabled: bool = True
+    phase: Phase = Phase.PREPARED
+    subnet: str = WIREGUARD_SUBNET
+    port: int = WIREGUARD_PORT
 
 
 class UpdateStatus(Record, frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ def networking(config: Config) -> NetworkConfig:
     four = tuple((base, size) for base, size in bases if isinstance(base, IPv4Network))
     six = tuple((base, size) for base, size in bases if isinstance(base, IPv6Network))
     return NetworkConfig(
+        peer_port=config.swarm_peer_port,
         bridge=config.bridge,
         owns_bridge=config.containers.replace_docker and config.bridge == replacedocker.BRIDGE,
         remove_bridge=config.remove_bridge,

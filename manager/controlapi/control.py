@@ -13,7 +13,7 @@ import msgspec
 
 from api.errors import NotSupported, ShoalError
 from api.types.httpproxy import HttpReport, HttpSettingsChange
-from api.types.levels import HTTP_OPTIONS_LEVEL, Need, need
+from api.types.levels import HTTP_OPTIONS_LEVEL, WIREGUARD_LEVEL, Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
@@ -21,6 +21,7 @@ from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
+from api.types.wireguard import WireGuardChange, WireGuardStatus
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager.controlapi import secrets
@@ -36,6 +37,7 @@ from manager.labels.canary import PROMOTE
 from manager.labels.validate import needed, warnings
 from manager.store.store import Store
 from manager.store.view import View
+from manager.wireguard.plans import status_of as wireguard_status_of
 
 
 class Leader(Protocol):
@@ -333,6 +335,16 @@ class Control:
         task = find_task(view, ref)
         async with self._tunnels.open(view, task) as tunnel:
             yield task.status.container_id, tunnel
+
+    # --- WireGuard ----------------------------------------------------------------------------------------------
+
+    async def wireguard_status(self) -> WireGuardStatus:
+        await self._leader.read_barrier()
+        return wireguard_status_of(self._store.view())
+
+    async def update_wireguard(self, change: WireGuardChange) -> None:
+        self._check_level(Need(WIREGUARD_LEVEL, "WireGuard"))
+        await self._leader.execute(ops.UpdateWireGuard(change=change))
 
     # --- the HTTP proxy -----------------------------------------------------------------------------------------
 

@@ -69,6 +69,7 @@ class AssignmentSet:
             update_networks=list(self._networks.networks.values()),
             update_services=list(self._networks.services.values()),
             update_dependencies=dependencies,
+            wireguard=self._networks.wireguard if self._networks.wireguard.phase else None,
         )
 
     def next(self, view: View, now_s: float) -> list[AssignmentsMessage]:
@@ -81,7 +82,8 @@ class AssignmentSet:
         changed, gone, services, gone_services = network_difference(before, self._networks)
         dependencies, gone_dependencies = self._new_dependencies(view)
         messages: list[AssignmentsMessage] = []
-        while update or remove or changed or gone or services or gone_services or dependencies or gone_dependencies:
+        plan = self._networks.wireguard if self._networks.wireguard != before.wireguard else None
+        while any((update, remove, changed, gone, services, gone_services, dependencies, gone_dependencies, plan)):
             self._sequence += 1
             last = len(update) <= TASKS_PER_MESSAGE and len(services) <= TASKS_PER_MESSAGE
             messages.append(
@@ -97,8 +99,10 @@ class AssignmentSet:
                     remove_services=gone_services,
                     update_dependencies=dependencies,
                     remove_dependencies=gone_dependencies,
+                    wireguard=plan,
                 )
             )
+            plan = None
             update, services = update[TASKS_PER_MESSAGE:], services[TASKS_PER_MESSAGE:]
             remove, changed, gone, gone_services, dependencies, gone_dependencies = [], [], [], [], [], []
         return messages

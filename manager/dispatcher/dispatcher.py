@@ -33,6 +33,7 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
     UpdateTaskStatusResponse,
 )
+from api.types.levels import WIREGUARD_LEVEL
 from api.types.objects import Node, NodeDescription, NodeState, NodeStatus, TaskState
 from api.types.usage import TaskUsage
 from api.types.volumeorders import VolumeOrders
@@ -60,6 +61,7 @@ from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
 from manager.store.watch import Changes, Watch
+from manager.wireguard import plans as wireguard
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +70,18 @@ CHECK_S = 0.5
 
 
 NETWORK_TABLES = frozenset(
-    {"tasks", "services", "networks", "nodes", "guests", "http_config", "http_certificates", "secrets", "configs"}
+    {
+        "wireguard",
+        "tasks",
+        "services",
+        "networks",
+        "nodes",
+        "guests",
+        "http_config",
+        "http_certificates",
+        "secrets",
+        "configs",
+    }
 )
 """The sources of a node's networks."""
 SWARM_TABLES = frozenset({"nodes", "clusters"})
@@ -360,6 +373,10 @@ class Dispatcher:
                 raise errors.Forbidden(f"node {peer.node_id} is not part of the swarm")
             status = NodeStatus(state=NodeState.READY, addr=addr or node.status.addr)
             new = msgspec.structs.replace(node, description=description, status=status)
+            if (config := wireguard.config_of(batch.view)) is not None:
+                if description.level < WIREGUARD_LEVEL:
+                    raise errors.NotSupported("this swarm uses WireGuard, which this node's release lacks: upgrade it")
+                new = wireguard.with_member(new, config, batch.view.all(Node))
             if node.clone_addr == addr != node.status.addr:  # the first host is gone, and its clone takes over
                 new = msgspec.structs.replace(new, clone_addr="")
             if new != node:

@@ -28,6 +28,7 @@ from api.types.objects import (
     Task,
     TaskState,
 )
+from api.types.wireguard import WireGuardPlan
 from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
@@ -38,6 +39,7 @@ from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.underlay import underlay
 from manager.store.memory import Change
 from manager.store.view import View
+from manager.wireguard import plans as wireguard
 
 MTU_MIN = 68
 """The least that the kernel gives a link with IPv4."""
@@ -50,6 +52,7 @@ class NodeNetworks(msgspec.Struct):
 
     networks: dict[str, Overlay] = msgspec.field(default_factory=dict)
     services: dict[str, OverlayService] = msgspec.field(default_factory=dict)
+    wireguard: WireGuardPlan = msgspec.field(default_factory=WireGuardPlan)
 
 
 class NodeInputs(NamedTuple):
@@ -112,6 +115,10 @@ class NetworkState:
             if old is not None and new is not None and _as_seen(old) == _as_seen(new):
                 return set()
             return {(new or old).service_id}
+        if change.table == "wireguard":
+            self.version += 1
+        if change.table == "nodes" and wireguard.as_seen(change.old) != wireguard.as_seen(change.new):
+            self.version += 1
         if change.table == "nodes" and _reported_mtu(change.old) != _reported_mtu(change.new):
             self._derive_path_mtu(view)
         if change.table == "nodes" and _stale_addresses(change.old) != _stale_addresses(change.new):
@@ -193,6 +200,7 @@ class NetworkState:
         node = needs.node
         if node is None or not underlay(node):
             return result
+        result.wireguard = wireguard.plan_of(view, node)
         for network in view.all(SwarmNetwork):
             services = self._by_network.get(network.id, {})
             published = network.spec.ingress and any(map(_is_published, services.values()))

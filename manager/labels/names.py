@@ -32,6 +32,9 @@ SET_BY_SHOAL: Final = frozenset(
         "shoal.backup.snapshot",
         "shoal.node",
         "shoal.selftest",
+        "shoal.ssh",
+        "shoal.ssh.availability",
+        "shoal.ssh.firewall",
         "shoal.stack.file",
         "shoal.volumes.old-copy-of",
     }

@@ -8,11 +8,13 @@ from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
+from api.types.wireguard import Phase
 from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN
 from manager.spec.underlay import underlay
 from manager.store.view import View
+from manager.wireguard import plans as wireguard
 
 VXLAN_PORT = 4789
 NAMED_MAX = 5
@@ -23,6 +25,12 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
     ready = {node.id: node for node in view.all(Node) if node.status.state is NodeState.READY}
     cluster = view.cluster()
     port = (cluster.wire.port if cluster is not None else 0) or VXLAN_PORT
+    if (config := wireguard.config_of(view)) is not None and config.phase >= Phase.USED:
+        port = config.port
+    for node in ready.values() if config is not None else ():
+        if error := wireguard.report_of(node).error:
+            what = f"WireGuard does not work on node {node_name(node)}"
+            yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
     for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
         yield node_problem(
             "overlay",

@@ -23,6 +23,7 @@ from api.wire.architectures import architecture_of
 from manager.labels import volumelabels
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
+from manager.spec.underlay import tunnel_address
 from manager.store.tables import slot_key
 
 Port = tuple[str, int]
@@ -81,7 +82,12 @@ def _nodes(count: int) -> str:
 
 def _ready(task: Task) -> Callable[[NodeInfo], bool]:
     def check(info: NodeInfo) -> bool:
-        return info.node.status.state is NodeState.READY and info.node.spec.availability == "active"
+        node = info.node
+        if task.networks and tunnel_address(node):
+            report = node.description.wireguard if node.description is not None else None
+            if report is None or report.error or not report.public_key:
+                return False
+        return node.status.state is NodeState.READY and node.spec.availability == "active"
 
     return check
 

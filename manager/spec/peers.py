@@ -5,6 +5,7 @@ from __future__ import annotations
 from api.types.levels import PEERS_LEVEL
 from api.types.objects import Node
 from api.types.peers import PeerAddress
+from manager.spec.underlay import tunnel_address
 
 
 def has_peer_channel(node: Node) -> bool:
@@ -12,4 +13,4 @@ def has_peer_channel(node: Node) -> bool:
 
 
 def address_of(node: Node) -> PeerAddress:
-    return PeerAddress(node_id=node.id, addr=node.status.addr)
+    return PeerAddress(node_id=node.id, addr=tunnel_address(node) or node.status.addr)

@@ -9,7 +9,7 @@ import msgspec
 
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
-from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
@@ -31,6 +31,7 @@ StoreObject: TypeAlias = (
     | StackRevision
     | AlertReceiver
     | AlertSettings
+    | WireGuardConfig
 )
 
 
@@ -86,6 +87,7 @@ STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
 ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver, level=4)
 ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings, level=4)
+WIREGUARD: Final = Table("wireguard", WireGuardConfig, level=4)
 
 TABLES: Final = {
     table.name: table
@@ -106,6 +108,7 @@ TABLES: Final = {
         STACK_REVISIONS,
         ALERT_RECEIVERS,
         ALERT_SETTINGS,
+        WIREGUARD,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

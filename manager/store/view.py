@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
-from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState, WireGuardConfig
 from api.types.secret import Config, Kind, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
@@ -32,6 +32,7 @@ T = TypeVar(
     StackRevision,
     AlertReceiver,
     AlertSettings,
+    WireGuardConfig,
 )
 
 

@@ -100,6 +100,10 @@ class Machine:
         self.first = int(children[0])
         return self.ask("systemctl", "is-system-running").stdout.strip() in ("running", "degraded")
 
+    @property
+    def is_off(self) -> bool:
+        return self._starter.poll() is not None
+
     def console(self) -> str:
         return (self._disk / "console").read_text(errors="replace")[-4000:]
 

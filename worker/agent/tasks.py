@@ -261,4 +261,5 @@ def network_change(message: AssignmentsMessage) -> OverlayChange:
         remove=message.remove_networks,
         update_services=message.update_services,
         remove_services=message.remove_services,
+        wireguard=message.wireguard,
     )

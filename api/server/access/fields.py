@@ -113,6 +113,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
     "genericresource.NamedResource": Fields("Kind Value"),
     "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=message),
+    "wireguard.WireGuardStatus": Fields("State Subnet Port Relay Nodes"),
+    "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State Error"),
     "httpproxy.HttpReport": Fields(
         "HttpPort HttpsPort Constraints TrustedProxies AcmeTermsAccepted AcmeEmail Routes Proxies AccessLog",
         AcmeDirectory=message,

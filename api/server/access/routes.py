@@ -17,6 +17,7 @@ from api.types.swarm_views import NodeView, ServiceView, SpecView, SwarmView, Ta
 from api.types.system import SystemInfo, VersionInfo
 from api.types.volume import Volume, VolumeList
 from api.types.volumeviews import SwarmVolumes, TransferView
+from api.types.wireguard import WireGuardStatus
 
 
 class Json(NamedTuple):
@@ -62,6 +63,7 @@ READERS: Final[dict[str, Readable]] = {
     "GET /services/{id}": Json(ServiceView),
     "GET /services/{id}/logs": Unfiltered(),
     "GET /swarm": Json(SwarmView),
+    "GET /swarm/wireguard": Json(WireGuardStatus),
     "GET /swarm/http": Json(HttpReport),
     "GET /swarm/http/logs": Unfiltered(),
     "GET /swarm/logs": Unfiltered(),
@@ -206,6 +208,7 @@ AUDITED: Final[dict[str, str]] = {
     "POST /swarm/alerts/settings": "alerts.update",
     "POST /swarm/alerts/silences": "alerts.silence",
     "POST /swarm/alerts/test": "alerts.test",
+    "POST /swarm/wireguard": "wireguard.update",
     "POST /swarm/http/ca": "http.read-ca",
     "POST /swarm/http/renew": "http.renew",
     "POST /swarm/http/settings": "http.update",

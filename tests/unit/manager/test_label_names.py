@@ -19,7 +19,7 @@ from tests.support.manager_networks import fill, node, service
 from tests.support.manager_store import new_store
 from tests.unit.manager.swarm import Swarm, service_spec
 
-NOT_LABELS = {"shoal.images", "shoal.slice"}
+NOT_LABELS = {"shoal.images", "shoal.slice", "shoal.sock"}
 BACKUP = {"shoal.backup.repository": "/srv", "shoal.backup.secret": "key"}
 
 

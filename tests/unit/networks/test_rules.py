@@ -107,6 +107,7 @@ def test_packets_between_other_networks_are_dropped_last() -> None:
     forward = lines(text[text.index("chain forward") :])
     assert forward[forward.index("iifname @bridges accept") + 1 :] == [
         'iifname "br0" oifname "br0" accept',
+        'iifname "shoal-wg" oifname "shoal-wg" accept',
         "ct status dnat accept",
         'meta iifkind "bridge" iifname != { "br0" } accept',
         'meta oifkind "bridge" ct state established,related accept',

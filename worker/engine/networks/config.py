@@ -39,6 +39,8 @@ class NetworkConfig(msgspec.Struct, frozen=True):
     """IPv6 gateway of the containers on the network `bridge`. Empty: the host."""
     pools: AddressPools = msgspec.field(default_factory=AddressPools)
     mtu: int = 1500
+    peer_port: int = 0
+    """Of the peer channel, which other nodes may reach through WireGuard."""
     default_options: Mapping[str, Mapping[str, str]] = msgspec.field(default_factory=dict)
     """Options for new networks of the user's, by driver."""
     ip: str = ANY

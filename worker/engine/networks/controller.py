@@ -16,6 +16,7 @@ from api.types.network import Network, NetworkCreate, NetworkCreated
 from api.types.objects import Encryption
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
+from api.types.wireguard import WireGuardPlan
 from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
 from base.histogram import DurationHistogram
@@ -51,6 +52,7 @@ from worker.engine.networks.sandbox.restore import SandboxRestorer
 from worker.engine.networks.sandbox.store import SandboxStore
 from worker.engine.networks.service import NetworkService
 from worker.engine.networks.store import NetworkStore
+from worker.engine.networks.wireguard.node import WireGuard
 
 log = logging.getLogger(__name__)
 
@@ -122,6 +124,8 @@ class NetworkController:
         self._data_plane = DataPlane(
             self._overlays, self._mesh, self._kernel.rules, self._administration.repair_bridges
         )
+        self.wireguard = WireGuard(data_root, self._kernel.rules, self._config.peer_port)
+        self._data_plane.on_disturbance = self.wireguard.check_now
         self.leave_load_balancers = self._data_plane.leave_load_balancers
         self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root)
         self.unreachable_nodes = self.prober.unreachable
@@ -134,6 +138,7 @@ class NetworkController:
         self._config.validate()
         for record in (await self._records.all(model.NETWORKS, NetworkRecord)).values():
             self._catalog.add(record)
+        await self.wireguard.start_up()
         await self._overlays.start_up(self.prober.restore())
         await self._kernel.port_proxy.take_up()
         await self._restoring.take_up()
@@ -149,6 +154,7 @@ class NetworkController:
         await self._owner.close()
         await self.prober.close()
         await self._data_plane.close()
+        await self.wireguard.close()
         if self._config.remove_bridge:
             await self._predefined.take_along()
         await self._mesh.close()
@@ -175,7 +181,7 @@ class NetworkController:
         """Request attachments to the swarm's networks from `managers`. `refresh_description` sends them this node's
         description again, when the node has new keys for encrypted networks."""
         self._attachments.managers = managers
-        self._esp.announce = refresh_description
+        self._esp.announce = self.wireguard.announce = refresh_description
         self._data_plane.has_managers = lambda: managers.connected
 
     @property
@@ -185,7 +191,14 @@ class NetworkController:
 
     async def apply(self, change: OverlayChange) -> bool:
         """Apply the managers' changes of overlay networks. Returns whether the kernel has taken all of them."""
+        plan = change.wireguard or (WireGuardPlan() if change.complete else None)
+        if plan is not None and plan.phase:
+            await self.wireguard.apply(plan)
         complete = await self._data_plane.apply(change)
+        if plan is not None and not plan.phase:  # last, in case the overlays have still used the link
+            await self.wireguard.apply(plan)
+        if change.index:  # the last part of a large change
+            self.wireguard.confirm()
         self._attachments.on_update()
         return complete
 

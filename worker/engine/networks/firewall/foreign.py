@@ -32,13 +32,16 @@ class Firewalls:
         self._states: Mapping[ForeignChain, bytes] = {}
         """Of the older iptables, when we last looked."""
         self._failures: dict[str, str] = {}
+        self.links: Sequence[str] = []
+        """Our links that are no bridges."""
         self.deciding: frozenset[str] = frozenset()
         """Families in which a firewall of others decides on all forwarded packets. Firewalld (`inet`) is in no family
         of ours, and rightly so: within a zone, it lets all packets pass."""
 
     async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
-        in_zone = await self._tried("firewalld", self._firewalld.update([record.bridge for record in networks]))
+        links = [*(record.bridge for record in networks), *self.links]
+        in_zone = await self._tried("firewalld", self._firewalld.update(links))
         deciding = set()
         for foreign_chain in foreignrules.FOREIGN_CHAINS:
             # Our chain in firewalld's table is the fallback for a firewalld whose API can't be used.
@@ -102,7 +105,7 @@ class Firewalls:
         self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
     ) -> Step | None:
         apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
-        rules = foreignrules.wanted(foreign_chain, networks, apart)
+        rules = foreignrules.wanted(foreign_chain, networks, apart, self.links)
         now = others.get(self._own, Chain(False, ()))
         return foreignrules.decide(foreign_chain, theirs, _refusing(others), self._own, now, rules)
 

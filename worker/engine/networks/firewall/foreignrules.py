@@ -125,8 +125,10 @@ def ways_out(routes: str, routes6: str) -> set[str]:
     return found | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
 
 
-def wanted(foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others: Iterable[str]) -> list[str]:
-    """The rules of our chain in the form of a listing. `others`: see `apart`."""
+def wanted(
+    foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others: Iterable[str], links: Iterable[str] = ()
+) -> list[str]:
+    """The rules of our chain in the form of a listing. `others`: see `apart`. `links`: ours that are no bridges."""
     known = [record for record in bridges if record.ipv6 or foreign_chain.family != "ip6"]
     if not known:
         return []
@@ -137,6 +139,7 @@ def wanted(foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others
 
     return [
         *(rule("oifname", record) for record in known),
+        *(f"oifname {quote.link(name)} accept" for name in links),
         *(f"oifname {quote.link(name)} return" for name in others),
         *(rule("iifname", record) for record in known),
     ]

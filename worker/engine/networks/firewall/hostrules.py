@@ -95,6 +95,14 @@ class HostRules:
             if outward != self._outward:
                 await self._bring(outward, without)
 
+    async def set_relayed_links(self, links: Sequence[str]) -> None:
+        """Packets to these links pass other programs' firewalls too. Their owner's table filters them."""
+        if links != self._firewalls.links:
+            self._firewalls.links = links
+            async with self._writing:
+                if self._written is not None:  # otherwise the first `write` follows
+                    await self._firewalls.let_through(self._wanted()[0])
+
     async def _rewrite(self, *, without: Sequence[PublishedPort] = ()) -> None:
         """Replace our tables, because another program has changed them."""
         async with self._writing:

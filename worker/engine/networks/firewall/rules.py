@@ -28,6 +28,7 @@ from ipaddress import ip_network
 import msgspec
 
 from api.errors import InvalidArgument
+from api.types.wireguard import LINK as WIREGUARD_LINK
 from api.wire.ipam import parse_address6
 from worker.engine.networks.firewall import quote
 from worker.engine.networks.model import (
@@ -371,6 +372,7 @@ def _stranger_rules(outward: Collection[str]) -> Iterable[str]:
     names = [quote.link(name) for name in outward]
     for name in names:  # frames between two ports of a bridge, where the kernel shows these to firewalls
         yield f"iifname {name} oifname {name} accept"
+    yield f"iifname {quote.link(WIREGUARD_LINK)} oifname {quote.link(WIREGUARD_LINK)} accept"
     yield "ct status dnat accept"
     yield 'meta iifkind "bridge" ' + (f"iifname != {{ {', '.join(names)} }} " if names else "") + "accept"
     yield 'meta oifkind "bridge" ct state established,related accept'

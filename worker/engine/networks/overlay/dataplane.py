@@ -49,6 +49,7 @@ class DataPlane:
     ) -> None:
         """`bridges`: repairs the host's bridges, and says what was wrong."""
         self.has_managers: Callable[[], bool] = lambda: True
+        self.on_disturbance: Callable[[], None] = lambda: None
         self._bridges = bridges
         self._overlays = overlays
         self._mesh = mesh
@@ -161,6 +162,8 @@ class DataPlane:
             disturbed = self._disturbed.is_set()
             await asyncio.sleep(SETTLE_S)
             self._disturbed.clear()
+            if disturbed:
+                self.on_disturbance()
             try:
                 with busy():
                     if disturbed and not self._behind:

@@ -1,0 +1,20 @@
+"""Endpoints of WireGuard between nodes (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from api.server.backends import ClusterBackend
+from api.server.http import Route, empty, read_json, reply
+from api.types.wireguard import WireGuardChange
+
+
+def routes(backend: ClusterBackend) -> list[Route]:
+    async def status(request: web.Request) -> web.StreamResponse:
+        return reply(request, await backend.control().wireguard_status())
+
+    async def update(request: web.Request) -> web.StreamResponse:
+        await backend.control().update_wireguard(await read_json(request, WireGuardChange))
+        return empty(200)
+
+    return [Route("GET", "/swarm/wireguard", status), Route("POST", "/swarm/wireguard", update)]

@@ -1,0 +1,98 @@
+"""WireGuard between nodes: the swarm's setting, each node's plan and report, and the API (docs/design/wireguard.md)."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from api.types.base import Api, Record
+
+CONFIG_ID: Final = "wireguard"
+LINK: Final = "shoal-wg"
+PORT: Final = 51820
+SUBNET: Final = "198.18.0.0/16"
+"""Reserved for benchmarks (RFC 2544), so neither the internet nor providers' private networks use it."""
+
+
+class Phase(enum.IntEnum):
+    """Nodes in neighboring phases reach each other."""
+
+    OFF = 0
+    PREPARED = 1
+    """The link is up, and overlays do not use it."""
+    USED = 2
+    """Overlay packets are sent through the link, and accepted from anywhere."""
+    ENFORCED = 3
+
+
+class WireGuardMember(Record, frozen=True, kw_only=True):
+    """The leader's choices for a node."""
+
+    address: str
+    phase: Phase
+
+
+class WireGuardReport(Record, frozen=True, kw_only=True):
+    """In a node's description."""
+
+    public_key: str = ""
+    """Empty until the link works."""
+    behind_nat: bool = False
+    applied: str = ""
+    """The `version` of the plan that is in force."""
+    error: str = ""
+
+
+class WireGuardPeer(Record, frozen=True, kw_only=True):
+    public_key: str
+    endpoint: str = ""
+    """An IP address. Empty for a peer behind NAT, which has to send first."""
+    addresses: list[str]
+    """Its own in the tunnel, and then those that it relays."""
+
+
+class WireGuardPlan(Record, frozen=True, kw_only=True):
+    """For one node."""
+
+    phase: Phase = Phase.OFF
+    version: str = ""
+    address: str = ""
+    """With the prefix length."""
+    endpoint: str = ""
+    """The address at which the managers see this node."""
+    port: int = PORT
+    data_port: int = 0
+    peers: list[WireGuardPeer] = []
+    check: dict[str, str] = {}
+    """Names by address: the nodes that must respond through the link before the plan counts as applied."""
+
+
+class WireGuardChange(Api, kw_only=True):
+    """The body of `POST /swarm/wireguard`."""
+
+    enabled: bool
+    subnet: str = ""
+    port: int = 0
+
+
+class WireGuardNode(Api, kw_only=True):
+    node_id: str
+    node: str
+    address: str
+    endpoint: str
+    behind_nat: bool
+    state: str
+    """`ready`, `pending`, `failed` or `down`."""
+    error: str
+
+
+class WireGuardStatus(Api, kw_only=True):
+    """The response of `GET /swarm/wireguard`."""
+
+    state: str = "off"
+    """`off`, `turning on`, `on` or `turning off`."""
+    subnet: str = ""
+    port: int = 0
+    relay: str = ""
+    """The manager that forwards for nodes behind NAT."""
+    nodes: list[WireGuardNode] = []

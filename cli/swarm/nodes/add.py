@@ -1,0 +1,233 @@
+"""`shoal node add`: from a host with SSH to a node of the swarm."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import time
+from collections.abc import Callable, Iterator
+from ipaddress import ip_address
+from typing import Any, Final
+
+from api.client.client import Client
+from api.client.target import resolve
+from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
+from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
+from api.types.system import SwarmInfo, SystemInfo
+from api.types.wireguard import PORT, WireGuardChange, WireGuardStatus
+from cli import output
+from cli.swarm import wireguard
+from cli.swarm.connection import connect
+from cli.swarm.nodes import contexts, facts, firewall, packages, swarm
+from cli.swarm.nodes.host import SOCKET, Host
+from cli.swarm.nodes.state import FIREWALL, SSH, address_of, is_healthy, is_manager, name_of
+
+CLOCK_S: Final = 30
+_DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else exec shoald doctor; fi"
+
+Step = tuple[str, Callable[[], object]]
+
+
+def add(given: argparse.Namespace) -> str:
+    with contextlib.ExitStack() as stack:
+        client = None if _is_first(given) else stack.enter_context(connect(given, changes=True))
+        if client is not None and not _info(client).control_available:
+            raise NotInSwarm(f"{client.target.name} is not a swarm manager. To create a swarm, pass --new-swarm")
+        addition = _Addition(stack.enter_context(Host(given.destination)), client, given)
+        steps = list(addition.steps())
+        output.warn(*addition.warnings())
+        if not swarm.confirm([text for text, _ in steps], given):
+            return "dry run: nothing was changed"
+        for text, step in steps:
+            output.note(f"{addition.facts.hostname}: {text}")
+            step()
+        return f"{addition.facts.hostname} is a {addition.role} of the swarm"
+
+
+def _is_first(given: argparse.Namespace) -> bool:
+    """Whether the user has no swarm yet. A remote target that does not respond is an error instead."""
+    if given.new_swarm:
+        return True
+    target = resolve(given.host, given.context)
+    if given.host or given.context or os.environ.get("DOCKER_HOST") or not target.is_local:
+        return False
+    if not os.path.exists(target.path):
+        return True
+    with Client(target, version="") as client:
+        info = client.get("/info", dict[str, Any])  # it may be dockerd
+        return bool(info.get("Swarm", {}).get("LocalNodeState", "inactive") == "inactive")
+
+
+def _info(client: Client) -> SwarmInfo:
+    return client.get("/info", SystemInfo).swarm
+
+
+def _wireguard_of(client: Client) -> WireGuardStatus | None:
+    """None for release 0.2.0."""
+    try:
+        return wireguard.status_of(client)
+    except (NotFound, NotSupported):
+        return None
+
+
+class _Addition:
+    """Its constructor and `steps` change nothing, and raise ShoalError for a host that cannot be added."""
+
+    def __init__(self, host: Host, client: Client | None, given: argparse.Namespace) -> None:
+        self._host, self._client, self._given = host, client, given
+        self._nodes = client.get("/nodes", list[NodeView]) if client is not None else []
+        manager = next((address_of(each) for each in self._nodes if is_manager(each)), "")
+        self.facts = facts.parse(host.run(facts.SCRIPT, SOCKET, manager, what="check the host"))
+        self._wireguard = (client and _wireguard_of(client)) or WireGuardStatus()
+        self._encrypts = not given.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
+        self._skew_s = abs(self.facts.time - time.time())
+        self._node_id = self._membership() if self.facts.has_socket else ""
+        self._node = next((each for each in self._nodes if each.id == self._node_id), None)
+        self._others = [each for each in self._nodes if each.id != self._node_id and address_of(each)]
+        known = address_of(self._node) if self._node is not None else ""
+        self._address = known or given.advertise_addr or self.facts.source or host.ssh_address
+        try:
+            ip_address(self._address)
+        except ValueError:
+            raise InvalidArgument(f"{self._address} is not an IP address: pass --advertise-addr ADDRESS") from None
+        is_one = client is None or given.manager or (self._node is not None and self._node.spec["Role"] == "manager")
+        self.role = "manager" if is_one else "worker"
+
+    def _membership(self) -> str:
+        """The host's node ID; empty if it is in no swarm."""
+        info = _info(self._host.daemon)
+        if info.local_node_state == "inactive":
+            return ""
+        if self._client is None and info.control_available and (info.nodes == 1 or not self._given.new_swarm):
+            return info.node_id
+        if any(each.id == info.node_id for each in self._nodes):
+            return info.node_id
+        state = "" if info.local_node_state == "active" else f" ({info.local_node_state}: {info.error})"
+        raise Conflict(f"{self._host.name} is in another swarm{state}. To take it out, run docker swarm leave there")
+
+    def warnings(self) -> Iterator[str]:
+        if self._skew_s > CLOCK_S:
+            yield f"the clock of {self._host.name} differs from this one by {self._skew_s:.0f} s"
+        if not self.facts.firewall and not self._encrypts and ip_address(self._address).is_global:
+            yield (
+                f"{self._address} is public, and neither ufw nor firewalld is on. Overlay traffic is not "
+                "authenticated: run shoal wireguard on, or allow UDP port 4789 only between the nodes"
+            )
+
+    def steps(self) -> Iterator[Step]:
+        host, found = self._host, self.facts
+        if found.has_swarm_port and not self._node_id:
+            raise Conflict(f"{host.name} already uses port 2377. If dockerd is in a swarm there, make it leave first")
+        if self._client is None:
+            contexts.check(self._given.name, host.url)
+            self._encrypts &= not self._node_id or _info(host.daemon).nodes == 1  # an existing swarm stays as it is
+        if self._encrypts and not found.has_wireguard:
+            advice = "Pass --no-wireguard" if self._client is None else "This swarm needs it"
+            raise NotSupported(f"cannot add {host.name}: its kernel {found.kernel} has no WireGuard. {advice}")
+        yield from self._installation()
+        if found.firewall:
+            public = f"80, 443 and {self._wireguard.port or PORT}/udp"
+            yield f"open ports {public} in {found.firewall}, and the swarm's ports for the other nodes", self._open
+        if guarded := swarm.with_firewalls(self._others):
+            text = f"open the swarm's ports for {self._address} on {', '.join(map(name_of, guarded))}"
+            yield text, lambda: swarm.change_firewalls(guarded, self._address, swarm.data_port(self._client))
+        if not self._node_id:
+            action = "create a new swarm" if self._client is None else f"join the swarm as a {self.role}"
+            yield f"{action}, with the address {self._address}", self._enter
+        elif self._node is not None and self._node.spec["Role"] != self.role:
+            yield "promote it to a manager", lambda: swarm.update(self._manager, self._node_id, Role="manager")
+        yield f"record {host.name} in the node's label {SSH}, and wait until the node is ready", self._record
+        if self._encrypts:
+            yield "turn on WireGuard" if self._client is None else "wait for its WireGuard link", self._encrypt
+        if self._client is None:
+            text = f"make the docker context {self._given.name} for it your current one"
+            yield text, lambda: contexts.use(self._given.name, host.url)
+        yield "run shoal doctor", self._doctor
+
+    def _installation(self) -> Iterator[Step]:
+        host, found, file = self._host, self.facts, self._given.package
+        if not found.has_socket and not found.package:
+            if reasons := list(facts.obstacles(found)):
+                raise InvalidArgument(f"cannot add {host.name}, and nothing was changed: {'; '.join(reasons)}")
+            yield f"install {file or 'shoal'} with apt, and HAProxy, rsync, bubblewrap, restic and wg", self._install
+        elif not found.has_socket:
+            yield "start shoald", self._start
+        if self.role == "manager" and not found.has_docker and found.has_apt:
+            yield "install the docker CLI, for clients over SSH", lambda: packages.install_docker_cli(host)
+        if self.role == "manager" and host.user != "root":
+            text = f"add {host.user} to the group docker, for clients over SSH"
+            yield text, lambda: host.run('usermod -aG docker "$1"', host.user, what="add the user to the group")
+
+    @property
+    def _manager(self) -> Client:
+        return self._client or self._host.daemon
+
+    def _install(self) -> None:
+        packages.offer(self._host, self._given.package)
+        packages.install(self._host, self._given.package)
+        self._start()
+
+    def _start(self) -> None:
+        """The host may have kept the data of an earlier swarm."""
+        self._host.run("systemctl enable --now shoald.socket shoald.service", what="start shoald")
+        self._node_id = self._membership()
+
+    def _open(self) -> None:
+        peers, port = map(address_of, self._others), swarm.data_port(self._client)
+        script = firewall.script(self.facts.firewall, peers, port, wireguard_port=self._wireguard.port or PORT)
+        self._host.run(script, self._address, what="change the firewall")
+
+    def _enter(self) -> None:
+        """The token travels in the request's body."""
+        body: dict[str, object] = {
+            "AdvertiseAddr": self._address,
+            "ListenAddr": "[::]" if ":" in self._address else "0.0.0.0",
+        }
+        if not self._node_id and self._client is None:
+            self._host.daemon.request("POST", "/swarm/init", body)
+        elif not self._node_id:
+            tokens = self._manager.get("/swarm", SwarmView).join_tokens
+            statuses = (each.manager_status for each in self._nodes if is_healthy(each))
+            body["RemoteAddrs"] = [each.addr for each in statuses if isinstance(each, ManagerStatusView)]
+            body["JoinToken"] = tokens.manager if self.role == "manager" else tokens.worker
+            try:
+                self._host.daemon.request("POST", "/swarm/join", body)
+            except ShoalError as error:
+                hint = "Check that your provider's firewall allows TCP port 2377 between the nodes"
+                raise Unavailable(f"{self._host.name} failed to join: {error.message}. {hint}") from None
+        self._node_id = _info(self._host.daemon).node_id
+
+    def _record(self) -> None:
+        def missing() -> list[str]:
+            node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
+            if node.spec["Role"] != self.role:
+                swarm.update(self._manager, self._node_id, Role=self.role)
+            return [] if is_healthy(node) and node.spec["Role"] == self.role else [f"node {name_of(node)}"]
+
+        swarm.update(self._manager, self._node_id, {SSH: self._host.name, FIREWALL: self.facts.firewall})
+        swarm.wait(missing, self._given.timeout)
+        if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
+            output.warn("a swarm with two managers needs both. Add a third one")
+
+    def _encrypt(self) -> None:
+        def missing() -> list[str]:
+            own = [each for each in wireguard.status_of(self._manager).nodes if each.node_id == self._node_id]
+            if errors := [each.error for each in own if each.error]:
+                raise Conflict(f"{self.facts.hostname} has joined, but WireGuard does not work there: {errors[0]}")
+            return [] if [each.state for each in own] == ["ready"] else ["WireGuard"]
+
+        if self._client is not None:
+            swarm.wait(missing, self._given.timeout)
+        elif _wireguard_of(self._manager) is None:
+            output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
+        else:
+            wireguard.switch(self._manager, WireGuardChange(enabled=True))
+
+    def _doctor(self) -> None:
+        done = self._host.attempt(_DOCTOR)
+        for line in (done.stdout or done.stderr).decode(errors="replace").splitlines():
+            if not line.startswith("ok "):
+                output.say(f"  {line}")
+        if done.returncode:
+            raise Conflict(f"{self.facts.hostname} is in the swarm, but shoal doctor has found a fault")

@@ -1,0 +1,69 @@
+"""The command line of `shoal node`."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from api.errors import InvalidArgument
+from cli.parser import NODE, Parser
+from cli.swarm.nodes import packages, rolling
+from cli.swarm.nodes.add import add
+from cli.swarm.nodes.remove import remove
+
+TIMEOUT_S: Final = 900
+
+
+def _parser() -> Parser:
+    parser = Parser("node", "Add, upgrade, reboot and remove hosts over SSH.", ["add root@m1.example.com", "reboot"])
+    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+
+    def command(name: str, run: Callable[[argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
+        description = f"{purpose[0].upper()}{purpose[1:]}."
+        made: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        made.set_defaults(run=run)
+        made.add_argument("--dry-run", action="store_true", help="only show the plan")
+        made.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+        limit = f"time limit for each wait (default {TIMEOUT_S})"
+        made.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=limit)
+        made.add_target()
+        return made
+
+    adding = command(
+        "add",
+        add,
+        "install Shoal on a host, and join it to the swarm or create one",
+        "root@m1.example.com --package shoal.deb",
+        "ubuntu@m2.example.com --package shoal.deb --manager",
+    )
+    adding.add_argument("destination", metavar="USER@HOST[:PORT]", help="root, or a user who may use sudo")
+    adding.add_argument("--manager", action="store_true", help="join as a manager, or promote the node")
+    adding.add_argument("--advertise-addr", default="", metavar="ADDRESS", help="its IP address for the other nodes")
+    adding.add_argument("--new-swarm", action="store_true", help="create a swarm even if you already use one")
+    adding.add_argument("--no-wireguard", action="store_true", help="leave a new swarm's traffic unencrypted")
+    adding.add_argument("--name", default="shoal", help="the docker context for a new swarm (default shoal)")
+    upgrading = command("upgrade", rolling.upgrade, "upgrade Shoal, one node at a time", "--package shoal.deb", "w1")
+    rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")
+    rebooting.add_argument("--if-required", action="store_true", help="only hosts that have /run/reboot-required")
+    for each in (adding, upgrading):
+        each.add_argument("--package", metavar="FILE", help="Shoal's Debian package (default: from the host's apt)")
+    for each in (upgrading, rebooting):
+        each.add_argument("nodes", nargs="*", metavar=NODE, help="names or IDs (default: all nodes)")
+    removing = command("remove", remove, "drain a node, and take it out of the swarm", "w2")
+    removing.add_argument("node", metavar=NODE, help="name or ID")
+    removing.add_argument("--force", action="store_true", help="even if services lose their data or their only node")
+    return parser
+
+
+def main(words: Sequence[str]) -> str:
+    given = _parser().parse(words)
+    if given.timeout <= 0:
+        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.+-]+", name := getattr(given, "name", "shoal")):
+        raise InvalidArgument(f"invalid --name {name!r}: use two or more letters, digits, . _ + and -")
+    if getattr(given, "package", None) is not None:
+        given.package = packages.checked_file(given.package)
+    text: str = given.run(given)
+    return text

@@ -1,0 +1,49 @@
+"""The docker context for a new swarm."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+
+from api.client.client import Client
+from api.client.target import resolve
+from api.errors import Conflict, NotFound, Upstream
+from api.types.swarm_views import SwarmView
+from cli import output
+
+
+def check(name: str, url: str) -> None:
+    """Raises ShoalError if `use` would fail, or replace another context."""
+    if shutil.which("docker") is None:
+        raise NotFound("docker is not in the PATH: install the docker CLI on this machine")
+    if _host_of(name) not in ("", url):
+        raise Conflict(
+            f"the docker context {name} is for {_host_of(name)}. To add the host to that swarm, pass "
+            f"--context {name}. For a new swarm, choose another --name"
+        )
+
+
+def use(name: str, url: str) -> None:
+    """Creates it if necessary, and checks it with a new login, which has the user's new groups."""
+    if not _host_of(name):
+        _docker("create", "--docker", f"host={url}", "--description", "Shoal swarm", "--", name)
+    with Client(resolve(context=name)) as client:
+        client.get("/swarm", SwarmView)
+    _docker("use", "--", name)
+    for variable in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        if os.environ.get(variable):
+            output.warn(f"{variable} is set, and overrides the context {name}")
+
+
+def _host_of(name: str) -> str:
+    try:
+        return resolve(context=name).host
+    except NotFound:
+        return ""
+
+
+def _docker(*words: str) -> None:
+    done = subprocess.run(["docker", "context", *words], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise Upstream(f"docker context {words[0]} failed: {done.stderr.strip()}")

@@ -1,0 +1,89 @@
+"""What a host has, and whether Shoal can run there. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+OLDEST: Final = {"debian": (12,), "ubuntu": (24, 4)}
+OLDEST_KERNEL: Final = (5, 15)
+ARCHITECTURES: Final = ("amd64", "arm64")
+FREE_MB_MIN: Final = 1024
+
+SCRIPT: Final = r"""
+set +eu
+. /etc/os-release
+has() { command -v "$1" >/dev/null && echo true || echo false; }
+echo "system=$ID"
+echo "release=$VERSION_ID"
+echo "hostname=$(uname -n)"
+echo "kernel=$(uname -r)"
+echo "time=$(date +%s)"
+echo "architecture=$(dpkg --print-architecture)"
+echo "free_mb=$(df -Pm /var/lib | awk 'NR == 2 { print $4 }')"
+echo "has_apt=$(has apt-get)"
+echo "has_docker=$(has docker)"
+[ -d /run/systemd/system ] && echo has_systemd=true
+[ -S "$1" ] && echo has_socket=true
+{ [ -d /sys/module/wireguard ] || modprobe -n wireguard || [ -S /run/wireguard/shoal-wg.sock ]; } &&
+    echo has_wireguard=true
+dpkg-query -W -f '${db:Status-Status} ${Version}\n' shoal | sed -n 's/^installed /package=/p'
+grep -qs '^ *[0-9]*: [0-9A-F]*:0949 [0-9A-F:]* 0A ' /proc/net/tcp /proc/net/tcp6 && echo has_swarm_port=true
+[ -n "$2" ] && ip -o route get "$2" | sed -n 's/.* src \([^ ]*\).*/source=\1/p'
+ufw status | grep -q '^Status: active' && echo firewall=ufw
+firewall-cmd --state >/dev/null && echo firewall=firewalld
+exit 0
+"""
+"""Changes nothing. Its arguments are the daemon's socket, and a manager's address or ""."""
+
+
+class Facts(msgspec.Struct, frozen=True, kw_only=True):
+    system: str = ""
+    release: str = ""
+    """Empty for Debian's testing and unstable."""
+    hostname: str = ""
+    kernel: str = ""
+    time: int = 0
+    architecture: str = ""
+    free_mb: int = 0
+    has_apt: bool = False
+    has_docker: bool = False
+    has_systemd: bool = False
+    has_socket: bool = False
+    has_wireguard: bool = False
+    has_swarm_port: bool = False
+    """A program listens on TCP port 2377."""
+    package: str = ""
+    """The version of Shoal's package, if it is completely installed."""
+    source: str = ""
+    """Its address on the route to the manager."""
+    firewall: str = ""
+
+
+def parse(output: str) -> Facts:
+    pairs = (line.partition("=") for line in output.splitlines())
+    return msgspec.convert({key: value for key, _, value in pairs if value}, Facts, strict=False)
+
+
+def obstacles(facts: Facts) -> Iterator[str]:
+    """Why the package cannot be installed."""
+    if not facts.has_apt:
+        yield f"{facts.system or 'its system'} has no apt. Install Shoal by hand, and repeat this command"
+        return
+    if facts.release and _numbers(facts.release) < OLDEST.get(facts.system, ()):
+        yield f"{facts.system} {facts.release} is too old: Shoal needs Debian 12, Ubuntu 24.04, or later"
+    if _numbers(facts.kernel) < OLDEST_KERNEL:
+        yield f"the kernel {facts.kernel} is too old: Shoal needs 5.15 or later"
+    if facts.architecture not in ARCHITECTURES:
+        yield f"the architecture is {facts.architecture}, but Shoal needs amd64 or arm64"
+    if not facts.has_systemd:
+        yield "systemd is not running"
+    if facts.free_mb < FREE_MB_MIN:
+        yield f"/var/lib has {facts.free_mb} MiB free, but the installation needs {FREE_MB_MIN}"
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(int(each) for each in re.findall(r"[0-9]+", version)[:2])

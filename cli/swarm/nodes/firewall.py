@@ -1,0 +1,57 @@
+"""The commands that open the swarm's ports in ufw and firewalld. Pure.
+
+They only add and remove Shoal's own rules, and never turn a firewall on or reload it, so SSH stays reachable. The
+swarm's ports open for single nodes, because VXLAN has no authentication.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_address
+from typing import Final
+
+from api.types.wireguard import LINK
+
+KINDS: Final = ("ufw", "firewalld")
+WEB_PORTS: Final = (80, 443)
+_MANAGER_PORT, _PEER_PORT, _ENCRYPTED_PORT = 2377, 7946, 4799
+_ZONE: Final = """\
+link=$(ip -o address show to "$1" | awk '{ print $2; exit }')
+zone=$(firewall-cmd --get-zone-of-interface="$link" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
+"""
+
+
+def script(kind: str, peers: Iterable[str], data_port: int, *, remove: bool = False, wireguard_port: int = 0) -> str:
+    """Its argument is the host's own address. Raises ValueError for an invalid address.
+
+    Args:
+        wireguard_port: with it, that port and the proxy's open for all addresses. WireGuard ignores strangers, and the
+            daemon filters what arrives on its link.
+    """
+    public = [*(f"{port}/tcp" for port in WEB_PORTS), f"{wireguard_port:d}/udp"] if wireguard_port else []
+    addresses = [str(ip_address(each)) for each in peers]
+    if kind == "ufw":
+        rules = [each for address in addresses for each in _ufw_rules(address, data_port)]
+        rules += [*(f"allow {each}" for each in public), *[f"allow in on {LINK}"] * bool(public)]
+        return "".join(f"ufw delete {each}\n" if remove else f"ufw {each} comment shoal\n" for each in rules)
+    rules = [each for address in addresses for each in _rich_rules(address, data_port)]
+    groups = (
+        [f"--{'remove' if remove else 'add'}-rich-rule={each}" for each in rules],
+        [f"--add-port={each}" for each in public],
+    )
+    commands = (f"{scope} {shlex.join(each)}" for each in groups if each for scope in ("--permanent", ""))
+    return _ZONE + "".join(f'firewall-cmd -q --zone="$zone" {each}\n' for each in commands)
+
+
+def _ufw_rules(address: str, data_port: int) -> Iterator[str]:
+    yield f"allow from {address} to any port {_MANAGER_PORT},{_PEER_PORT} proto tcp"
+    yield f"allow from {address} to any port {data_port},{_ENCRYPTED_PORT} proto udp"
+    yield f"allow from {address} to any proto esp"
+
+
+def _rich_rules(address: str, data_port: int) -> Iterator[str]:
+    source = f'rule family="ipv{ip_address(address).version}" source address="{address}"'
+    for port, protocol in ((_MANAGER_PORT, "tcp"), (_PEER_PORT, "tcp"), (data_port, "udp"), (_ENCRYPTED_PORT, "udp")):
+        yield f'{source} port port="{port}" protocol="{protocol}" accept'
+    yield f'{source} protocol value="esp" accept'

@@ -1,0 +1,130 @@
+"""Runs commands as root on a host, and reaches its daemon, over one SSH connection."""
+
+from __future__ import annotations
+
+import contextlib
+import getpass
+import re
+import shlex
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Self
+
+from api.client.client import Client
+from api.client.ssh import SshTransport
+from api.client.target import Target
+from api.errors import Forbidden, InvalidArgument, Unavailable, Upstream
+from api.wire.hosts import DEFAULT_HOST
+
+SOCKET: Final = DEFAULT_HOST.removeprefix("unix://")
+SSH_FAILED: Final = 255
+ERROR_LINES: Final = 12
+_DESTINATION: Final = re.compile(r"(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?", re.ASCII)
+_PRELUDE: Final = "set -eu; export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin\n"
+_RELAY: Final = """
+import os, socket, sys, threading
+daemon = socket.socket(socket.AF_UNIX)
+try:
+    daemon.connect(sys.argv[1])
+except OSError as error:
+    sys.exit(error.strerror)
+def send():
+    while data := os.read(0, 65536):
+        daemon.sendall(data)
+    daemon.shutdown(socket.SHUT_WR)
+threading.Thread(target=send, daemon=True).start()
+while data := daemon.recv(65536):
+    sys.stdout.buffer.write(data)
+    sys.stdout.buffer.flush()
+"""
+"""In place of `docker system dial-stdio`: a worker needs no docker CLI, and every node has Python."""
+
+
+def destination(text: str) -> str:
+    """`[USER@]HOST[:PORT]`. It may come from a node's label. Raises InvalidArgument."""
+    text = text.removeprefix("ssh://")
+    if not (found := _DESTINATION.fullmatch(text)) or int((found[3] or ":22")[1:]) not in range(1, 1 << 16):
+        raise InvalidArgument(f"invalid SSH address {text!r}: use USER@HOST or USER@HOST:PORT")
+    return text
+
+
+class _Relay(SshTransport):
+    """Sends sudo's password before each request stream."""
+
+    password = b""
+
+    def connect(self) -> socket.socket:
+        stream = super().connect()
+        stream.sendall(self.password)
+        return stream
+
+
+class Host:
+    """A context manager. Entering it logs in, and raises Unavailable or Forbidden."""
+
+    def __init__(self, address: str) -> None:
+        self.name = destination(address)
+        self.url = f"ssh://{self.name}{SOCKET}"
+        self.user = ""
+        self.ssh_address = ""
+        """The host's end of the SSH connection."""
+        self._ssh = _Relay(Target(self.url))
+        self._sudo: list[str] = []
+        self.daemon = Client(Target(self.url), transport=self._ssh)
+
+    def __enter__(self) -> Self:
+        with contextlib.ExitStack() as on_failure:
+            on_failure.enter_context(self.daemon)
+            self._become_root()
+            self._ssh.command = shlex.join([*self._sudo, "python3", "-I", "-c", _RELAY, SOCKET])
+            on_failure.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.daemon.__exit__()
+
+    def _become_root(self) -> None:
+        script = 'echo "$(id -u) $(id -un) ${SSH_CONNECTION:-- - - -}"'
+        uid, self.user, _, _, self.ssh_address, _ = self.run(script, what="log in").splitlines()[-1].split()
+        if uid == "0":
+            return
+        self._sudo = ["sudo", "-n"]
+        if self._call(["true"]).returncode == 0:
+            return
+        if not sys.stdin.isatty():
+            raise Forbidden(f"{self.user} cannot use sudo on {self.name} without a password. Use a terminal, or root")
+        self._sudo = ["sudo", "-k", "-S", "-p", ""]
+        self._ssh.password = getpass.getpass(f"sudo password of {self.name}: ").encode() + b"\n"
+        if (done := self._call(["true"])).returncode:
+            raise Forbidden(f"{self.user} cannot use sudo on {self.name}: {_last_lines(done)}")
+
+    def run(self, script: str, *arguments: str, what: str, stdin: Path | None = None) -> str:
+        """The output of a shell script. `what` continues "failed to". Raises Unavailable or Upstream."""
+        done = self.attempt(script, *arguments, stdin=stdin)
+        if done.returncode:
+            raise Upstream(f"failed to {what} on {self.name}: {_last_lines(done)}")
+        return done.stdout.decode(errors="replace")
+
+    def attempt(self, script: str, *arguments: str, stdin: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+        """Raises Unavailable if ssh fails."""
+        return self._call(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin.read_bytes() if stdin else b"")
+
+    def _call(self, words: Sequence[str], data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        command = self._ssh.command_line(shlex.join([*self._sudo, *words]))
+        with tempfile.TemporaryFile() as errors:  # a new master connection would keep a pipe open
+            sent = self._ssh.password + data
+            done = subprocess.run(command, input=sent, stdout=subprocess.PIPE, stderr=errors, check=False)
+            errors.seek(0)
+            done.stderr = errors.read()
+        if done.returncode == SSH_FAILED:
+            raise Unavailable(f"cannot reach {self.name} by SSH: {_last_lines(done)}")
+        return done
+
+
+def _last_lines(done: subprocess.CompletedProcess[bytes]) -> str:
+    lines = (done.stderr or done.stdout).decode(errors="replace").strip().splitlines()
+    return "\n  ".join(lines[-ERROR_LINES:]) or f"exit status {done.returncode}"

@@ -1,0 +1,171 @@
+"""`shoal node upgrade` and `reboot`: one node at a time, until the first problem."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from api.client.client import Client
+from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from api.types.container import TASK_ID_LABEL
+from api.types.swarm_views import NodeView
+from api.types.system import SystemInfo
+from cli import output
+from cli.swarm.connection import connect
+from cli.swarm.deploy.retry import retried
+from cli.swarm.nodes import facts, packages, swarm
+from cli.swarm.nodes.host import SOCKET, Host
+from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels_of, name_of, ssh_of
+
+_MARKER: Final = "/run/shoal-reboot"
+"""The reboot removes it."""
+
+
+def upgrade(given: argparse.Namespace) -> str:
+    def plan(state: State, node: NodeView) -> str:
+        version = node.description.engine.engine_version
+        return f"upgrade {name_of(node)} from {version} to {given.package or 'the newest package in apt'}"
+
+    return _roll(given, plan, _Turn.upgrade, "upgraded")
+
+
+def reboot(given: argparse.Namespace) -> str:
+    def plan(state: State, node: NodeView) -> str:
+        drain = state.needs_drain(node)
+        stopped = [each.name for each in state.only_on(node) if not drain or each.volumes or each.mode != "replicated"]
+        parts = [f"{'drain and ' * drain}reboot {name_of(node)}{' if it needs that' * given.if_required}"]
+        parts += [f"{', '.join(stopped)} will be down meanwhile"] * bool(stopped)
+        parts += ["the swarm cannot be changed meanwhile"] * state.loses_quorum(node)
+        if untied := state.untied_data_on(node):
+            parts.append(f"{', '.join(untied)} may start on another node with empty volumes (see shoal.volumes)")
+        return "; ".join(parts)
+
+    return _roll(given, plan, _Turn.reboot, "rebooted")
+
+
+def _roll(
+    given: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
+) -> str:
+    with connect(given, changes=True) as client:
+        state = retried(lambda: swarm.read(client))
+        nodes = state.in_order(given.nodes)
+        for node in nodes:
+            ssh_of(node)
+            state.check_quorum(node)
+            if not is_healthy(node) and RESTORE not in labels_of(node):
+                raise Conflict(f"node {name_of(node)} is not ready. Repair it, or name the other nodes")
+        if not swarm.confirm([plan(state, each) for each in nodes], given):
+            return "dry run: nothing was changed"
+        left, count = [each.id for each in nodes], 0
+        while left:
+            state = retried(lambda: swarm.read(client))  # the leader may have changed
+            node = state.in_order(left)[0]
+            left.remove(node.id)
+            try:
+                state.check_quorum(node)
+                with Host(ssh_of(node)) as host:
+                    count += act(_Turn(client, state, node, host, given))
+            except ShoalError as error:
+                rest = ", ".join(name_of(state.node(each)) for each in left)
+                raise Conflict(
+                    f"stopped at {name_of(node)}: {error.message}" + f"\nnot {done}: {rest}" * bool(rest)
+                ) from None
+        return f"{done} {count} of {len(nodes)} nodes"
+
+
+class _Turn:
+    """The work on one node. `upgrade` and `reboot` return whether it was necessary."""
+
+    def __init__(self, client: Client, before: State, node: NodeView, host: Host, given: argparse.Namespace) -> None:
+        self._client, self._before, self._node, self._host, self._given = client, before, node, host, given
+        self._name = name_of(node)
+        self._unlock_key = ""
+        if is_manager(node):
+            self._unlock_key = client.get("/swarm/unlockkey", dict[str, str]).get("UnlockKey", "")
+        if self._info().swarm.node_id != node.id:
+            raise Conflict(f"{host.name} is not this node. Correct its address: shoal node add USER@HOST")
+
+    def upgrade(self) -> bool:
+        if not (installed := self._package()):
+            raise InvalidArgument(
+                "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
+            )
+        version = packages.offer(self._host, self._given.package)
+        if version == installed and version.startswith(self._info().shoal_version):
+            output.say(f"{self._name}: already has {version}")
+            return False
+        output.note(f"{self._name}: installing {version}")
+        packages.install(self._host, self._given.package)
+        if version == installed:
+            self._host.run("systemctl restart shoald.service", what="restart shoald")
+        self._await_health()
+        if self._package() != version or not version.startswith(running := self._info().shoal_version):
+            raise Conflict(f"it does not run {version} after the installation")
+        output.say(f"{self._name}: runs {running}")
+        return True
+
+    def reboot(self) -> bool:
+        interrupted = labels_of(self._node).get(RESTORE)
+        required = not self._given.if_required or self._host.attempt("test -e /run/reboot-required").returncode == 0
+        availability = interrupted or self._node.spec["Availability"]
+        if required:
+            if self._node.spec["Availability"] != "drain":
+                self._prepare(availability)
+            output.note(f"{self._name}: rebooting")
+            self._host.run(f"touch {_MARKER}", what="prepare the reboot")
+            with contextlib.suppress(Unavailable):  # the connection may end first
+                self._host.run("systemctl reboot", what="reboot")
+            swarm.wait(self._missing_reboot, self._given.timeout)
+            self._await_node()
+        if required or interrupted:
+            swarm.update(self._client, self._node.id, {RESTORE: ""}, Availability=availability)
+            self._await_health()
+        output.say(f"{self._name}: {'is back' if required else 'needs no reboot'}")
+        return required
+
+    def _prepare(self, availability: str) -> None:
+        """Without a drain, the host's shutdown takes its tasks out of the load balancers."""
+        if not self._before.needs_drain(self._node):
+            return
+        output.note(f"{self._name}: draining")
+        swarm.update(self._client, self._node.id, {RESTORE: availability}, Availability="drain")
+        swarm.wait(lambda: [f"{len(left)} tasks to leave"] if (left := self._tasks()) else [], self._given.timeout)
+
+    def _missing_reboot(self) -> list[str]:
+        return [] if self._host.attempt(f"test ! -e {_MARKER}").returncode == 0 else [f"{self._name} to shut down"]
+
+    def _await_node(self) -> None:
+        def missing() -> Iterator[str]:
+            info = self._info().swarm
+            if info.local_node_state == "locked" and self._unlock_key:
+                self._host.daemon.request("POST", "/swarm/unlock", {"UnlockKey": self._unlock_key})
+            if info.local_node_state != "active" or info.control_available != is_manager(self._node):
+                yield f"{self._name} to rejoin ({info.error or info.local_node_state})"
+            elif is_manager(self._node):
+                self._host.daemon.get("/nodes", list[NodeView])  # fails until it has caught up with a leader
+
+        swarm.wait(missing, self._given.timeout)
+
+    def _await_health(self) -> None:
+        """The managers' view can be older than the restart, so the node's own containers have to confirm it."""
+
+        def missing() -> Iterator[str]:
+            yield from swarm.read(self._client).regressions(self._before)
+            listed = self._host.daemon.get("/containers/json", list[dict[str, Any]], local=True)
+            ready = {each["Labels"].get(TASK_ID_LABEL) for each in listed if "health: starting" not in each["Status"]}
+            if absent := self._tasks() - ready:
+                yield f"{len(absent)} tasks of {self._name}"
+
+        self._await_node()
+        swarm.wait(missing, self._given.timeout)
+
+    def _tasks(self) -> set[str]:
+        return {each.id for each in swarm.read(self._client).tasks if each.node_id == self._node.id}
+
+    def _info(self) -> SystemInfo:
+        return self._host.daemon.get("/info", SystemInfo)
+
+    def _package(self) -> str:
+        return facts.parse(self._host.run(facts.SCRIPT, SOCKET, "", what="check the host")).package

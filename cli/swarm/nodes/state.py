@@ -1,0 +1,142 @@
+"""The swarm at one moment, and what may be done to a node in it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.servicestatus import ServiceReport
+from api.types.swarm_views import ManagerStatusView, NodeView, TaskView
+from cli.parser import suggestion
+
+SSH: Final = "shoal.ssh"
+FIREWALL: Final = "shoal.ssh.firewall"
+RESTORE: Final = "shoal.ssh.availability"
+"""During a reboot: the availability that the node gets back."""
+
+
+def name_of(node: NodeView) -> str:
+    return node.description.hostname or node.id
+
+
+def labels_of(node: NodeView) -> dict[str, str]:
+    return dict(node.spec.get("Labels") or {})
+
+
+def ssh_of(node: NodeView) -> str:
+    if not (address := labels_of(node).get(SSH)):
+        raise InvalidArgument(
+            f"the SSH address of {name_of(node)} is unknown. Record it: shoal node add USER@{name_of(node)}"
+        )
+    return address
+
+
+def is_manager(node: NodeView) -> bool:
+    return isinstance(node.manager_status, ManagerStatusView)
+
+
+def is_leader(node: NodeView) -> bool:
+    return isinstance(node.manager_status, ManagerStatusView) and node.manager_status.leader is True
+
+
+def is_healthy(node: NodeView) -> bool:
+    status = node.manager_status
+    if isinstance(status, ManagerStatusView):
+        return node.status.state == "ready" and status.reachability == "reachable"
+    return node.status.state == "ready" and node.spec["Role"] != "manager"
+
+
+def address_of(node: NodeView) -> str:
+    """The address by which the other nodes reach it."""
+    if isinstance(node.manager_status, ManagerStatusView):
+        return node.manager_status.addr.rpartition(":")[0].strip("[]")
+    return node.status.addr or ""
+
+
+class State(msgspec.Struct, frozen=True, kw_only=True):
+    nodes: list[NodeView]
+    services: list[ServiceReport]
+    tasks: list[TaskView]
+    """Those that run."""
+
+    def node(self, name: str) -> NodeView:
+        """By ID or host name. Raises NotFound or InvalidArgument."""
+        found = [each for each in self.nodes if name in (each.id, name_of(each))]
+        if not found:
+            raise NotFound(f"node {name} not found{suggestion(name, map(name_of, self.nodes))}")
+        if found[1:]:
+            raise InvalidArgument(f"{len(found)} nodes are named {name}: use the ID that docker node ls shows")
+        return found[0]
+
+    def in_order(self, names: Sequence[str]) -> list[NodeView]:
+        """These nodes, or all: the workers first, and the leader last."""
+        chosen = {each.id: each for each in (map(self.node, names) if names else self.nodes)}
+        return sorted(chosen.values(), key=lambda each: (is_leader(each), is_manager(each), name_of(each)))
+
+    def check_quorum(self, node: NodeView) -> None:
+        """Raises Conflict if the swarm would lose its quorum while the node is away, unless it always would."""
+        managers = [each for each in self.nodes if is_manager(each)]
+        failed = [name_of(each) for each in managers if not is_healthy(each) and each.id != node.id]
+        if is_manager(node) and failed and len(managers) - len(failed) - 1 <= len(managers) // 2:
+            raise Conflict(f"the swarm would lose its quorum without {name_of(node)}: first repair {', '.join(failed)}")
+
+    def loses_quorum(self, node: NodeView) -> bool:
+        return is_manager(node) and sum(map(is_manager, self.nodes)) < 3
+
+    def data_on(self, node: NodeView, *policies: str) -> list[str]:
+        """The services with one of these values of `shoal.volumes`, or any, that have volumes on the node."""
+        return [
+            each.name
+            for each in self.services
+            if each.volumes and (not policies or each.volumes.policy in policies)
+            if any(home.node_id == node.id for home in each.volumes.homes)
+        ]
+
+    def only_on(self, node: NodeView) -> list[ServiceReport]:
+        """The services that stop serving with the node."""
+        return [each for each in self._long_running() if {task.node_id for task in self._of(each)} == {node.id}]
+
+    def untied_data_on(self, node: NodeView) -> list[str]:
+        """The services with a writable volume on the node whose tasks may start elsewhere without it."""
+        tied = self.data_on(node, "stay", "move")
+        return [
+            each.name
+            for each in self._long_running()
+            if each.name not in tied and each.mode == "replicated"
+            if any(task.node_id == node.id and any(map(_has_data, _mounts(task))) for task in self._of(each))
+        ]
+
+    def needs_drain(self, node: NodeView) -> bool:
+        """Before a reboot: whether a drain keeps a service serving, and neither moves a volume nor leaves one."""
+        others = [each for each in self.nodes if each.id != node.id and each.spec["Availability"] == "active"]
+        movable = [each for each in self.only_on(node) if each.mode == "replicated" and each.volumes is None]
+        leaves_data = self.data_on(node, "move") or self.untied_data_on(node)
+        return bool(movable) and any(map(is_healthy, others)) and not leaves_data
+
+    def regressions(self, before: State) -> Iterator[str]:
+        """What was healthy before, and is not now."""
+        healthy = {each.id for each in before.nodes if is_healthy(each)}
+        yield from (f"node {name_of(each)}" for each in self.nodes if each.id in healthy and not is_healthy(each))
+        running = {each.id: each.running_tasks for each in before.services}
+        for each in self._long_running():
+            if each.running_tasks < min(each.desired_tasks, running.get(each.id, 0)):
+                reason = f": {each.waiting[0].reason}" if each.waiting else ""
+                yield f"service {each.name} ({each.running_tasks}/{each.desired_tasks}{reason})"
+
+    def _long_running(self) -> list[ServiceReport]:
+        return [each for each in self.services if each.schedule is None and "job" not in each.mode]
+
+    def _of(self, service: ServiceReport) -> list[TaskView]:
+        return [task for task in self.tasks if task.service_id == service.id]
+
+
+def _mounts(task: TaskView) -> list[dict[str, Any]]:
+    return task.spec.get("ContainerSpec", {}).get("Mounts") or []
+
+
+def _has_data(mount: dict[str, Any]) -> bool:
+    kept = mount.get("Type", "volume") in ("volume", "bind") and not mount.get("Source", "").endswith(".sock")
+    return kept and not mount.get("ReadOnly")

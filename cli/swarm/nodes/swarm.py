@@ -1,0 +1,103 @@
+"""Reads and changes nodes through a manager, and waits for results."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
+from api.types.servicestatus import ServiceReport
+from api.types.swarm_views import NodeView, SwarmView, TaskView
+from cli import output
+from cli.swarm.deploy.retry import retried
+from cli.swarm.nodes import firewall
+from cli.swarm.nodes.host import Host
+from cli.swarm.nodes.state import FIREWALL, SSH, State, address_of, labels_of, name_of
+
+POLL_S: Final = 0.5
+NOTICE_S: Final = 10.0
+DATA_PORT: Final = 4789
+
+
+def read(client: Client) -> State:
+    tasks = client.get("/tasks", list[TaskView])
+    return State(
+        nodes=client.get("/nodes", list[NodeView]),
+        services=client.get("/swarm/status", list[ServiceReport]),
+        tasks=[each for each in tasks if each.status.state == "running"],
+    )
+
+
+def update(client: Client, node_id: str, labels: Mapping[str, str] | None = None, **fields: str) -> None:
+    """Sets fields of the node's spec. An empty value removes a label."""
+
+    def attempt() -> list[str]:
+        try:
+            node = client.get(f"/nodes/{node_id}", NodeView)
+            merged = labels_of(node) | dict(labels or {})
+            kept = {key: value for key, value in merged.items() if value or key not in (labels or {})}
+            spec = node.spec | fields | {"Labels": kept}
+            client.request("POST", f"/nodes/{node_id}/update", spec, version=node.version.index)
+        except (OutOfSequence, NotFound) as error:
+            return [error.message]
+        return []
+
+    wait(attempt, 60)
+
+
+def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
+    """Until nothing is missing. A host that does not respond counts as missing. Raises Conflict at the time limit."""
+    started, told = time.monotonic(), ""
+    while True:
+        try:
+            text = "; ".join(missing())
+        except Unavailable as error:
+            text = error.message
+        if not text:
+            return
+        if time.monotonic() - started > timeout_s:
+            raise Conflict(f"gave up after {timeout_s:.0f} s of waiting for: {text}")
+        if time.monotonic() - started > NOTICE_S and text != told:
+            output.note(f"waiting for: {(told := text)}")
+        time.sleep(POLL_S)
+
+
+def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
+    """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent."""
+    for line in ("Plan:", *(f"  {each}" for each in plan)):
+        output.say(line)
+    if given.dry_run or given.yes:
+        return not given.dry_run
+    if not sys.stdin.isatty():
+        raise InvalidArgument("nothing was changed: without a terminal, pass --yes")
+    output.write(sys.stderr, "Continue? [y/N] ")
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Cancelled("nothing was changed")
+    return True
+
+
+def data_port(client: Client | None) -> int:
+    return (client and retried(lambda: client.get("/swarm", SwarmView)).data_path_port) or DATA_PORT
+
+
+def with_firewalls(nodes: Iterable[NodeView]) -> list[NodeView]:
+    return [each for each in nodes if labels_of(each).get(FIREWALL) in firewall.KINDS and SSH in labels_of(each)]
+
+
+def change_firewalls(nodes: Iterable[NodeView], peer: str, port: int, *, remove: bool = False) -> None:
+    """Opens or closes the swarm's ports for one address. A node that is down only causes a warning."""
+    for node in nodes:
+        labels = labels_of(node)
+        try:
+            with Host(labels[SSH]) as host:
+                script = firewall.script(labels[FIREWALL], [peer], port, remove=remove)
+                host.run(script, address_of(node), what="change the firewall")
+        except Unavailable as error:
+            if node.status.state == "ready" and not remove:
+                raise
+            todo = f"close its ports for {peer}" if remove else f"run shoal node add {labels[SSH]}"
+            output.warn(f"the firewall of {name_of(node)} is unchanged, so {todo} later: {error.message}")

@@ -1,0 +1,75 @@
+"""`shoal wireguard`: encrypts all traffic of overlay networks between the nodes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Conflict, InvalidArgument
+from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
+from cli import output
+from cli.parser import Parser
+from cli.swarm.connection import connect
+from cli.swarm.deploy.retry import retried
+
+PATH: Final = "/swarm/wireguard"
+TIMEOUT_S: Final = 120
+POLL_S: Final = 0.3
+
+
+def main(words: Sequence[str]) -> str:
+    parser = Parser("wireguard", "Show WireGuard between the nodes, or turn it on or off.", ["", "on", "off"])
+    parser.add_argument("action", nargs="?", choices=["on", "off"], help="change the setting, and wait for all nodes")
+    parser.add_argument("--port", type=int, default=0, help=f"with on: the UDP port (default {PORT})")
+    parser.add_argument("--subnet", default="", help=f"with on: addresses in the tunnel (default {SUBNET})")
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_target()
+    given = parser.parse(words)
+    if (given.port or given.subnet) and given.action != "on":
+        raise InvalidArgument("--port and --subnet need the action on")
+    with connect(given, changes=given.action is not None) as client:
+        if given.action is not None:
+            switch(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
+        status = status_of(client)
+    return output.as_json(status) if given.json else _text(status)
+
+
+def status_of(client: Client) -> WireGuardStatus:
+    return retried(lambda: client.get(PATH, WireGuardStatus))
+
+
+def switch(client: Client, change: WireGuardChange) -> None:
+    """Waits for all nodes that are up. Raises Conflict if one fails, after undoing a change from `off`."""
+    was_off = status_of(client).state == "off"
+    retried(lambda: client.request("POST", PATH, change))
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        status = status_of(client)
+        failed = [f"{each.node}: {each.error}" for each in status.nodes if each.state == "failed" and change.enabled]
+        if not failed and status.state == ("on" if change.enabled else "off"):
+            for each in status.nodes:
+                if each.state == "down":
+                    output.warn(f"{each.node} is down, and follows when it returns")
+            return
+        if failed or time.monotonic() > deadline:
+            break
+        time.sleep(POLL_S)
+    lines = failed or [f"{each.node} has not applied it" for each in status.nodes if each.state == "pending"]
+    if was_off:
+        switch(client, WireGuardChange(enabled=False))
+    summary = "WireGuard stays off" if was_off else f"WireGuard is {status.state}, but not on all nodes"
+    raise Conflict("\n  ".join([f"{summary}:", *map(output.printable, lines)]))
+
+
+def _text(status: WireGuardStatus) -> str:
+    if status.state == "off":
+        return "WireGuard is off"
+    relay = f"; {status.relay} relays for nodes behind NAT" if status.relay else ""
+    rows = [
+        (each.node, each.address, each.endpoint + " (NAT)" * each.behind_nat, each.error or each.state)
+        for each in status.nodes
+    ]
+    table = output.table([("NODE", "ADDRESS", "ENDPOINT", "STATE"), *rows])
+    return f"WireGuard is {status.state}: UDP port {status.port}{relay}\n{table}"

@@ -1,0 +1,1 @@
+"""WireGuard between nodes, on the managers (docs/design/wireguard.md)."""

@@ -1,0 +1,103 @@
+"""Turns WireGuard on and off, phase by phase. Runs on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from ipaddress import IPv4Network, ip_address
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotSupported
+from api.types.levels import WIREGUARD_LEVEL
+from api.types.objects import Node, SwarmNetwork, WireGuardConfig
+from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange
+from api.wire.esp import is_requested
+from manager import operations as ops
+from manager.spec.underlay import outer_address
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.store.view import View
+from manager.wireguard import plans
+
+log = logging.getLogger(__name__)
+
+PAUSE_S: Final = 0.1
+PREFIX_LENGTHS: Final = range(8, 25)
+
+
+class WireGuardLoop:
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def handlers(self) -> ops.Handlers:
+        return {ops.UpdateWireGuard: self._update}
+
+    async def run(self) -> None:
+        async with self._store.watch(("wireguard", "nodes")) as watch:
+            while True:
+                while await self._store.update(Component.MANAGER, advance):
+                    pass
+                await watch.next()
+                await asyncio.sleep(PAUSE_S)
+
+    async def _update(self, operation: ops.UpdateWireGuard) -> None:
+        def change(batch: Batch) -> None:
+            if (config := changed(batch.view, operation.change)) not in (None, plans.config_of(batch.view)):
+                batch.put(config)
+
+        await self._store.update(Component.CONTROL_API, change)
+
+
+def advance(batch: Batch) -> bool:
+    """Brings the nodes to the swarm's phase, or else the swarm to its next phase. Returns whether it has written."""
+    config, nodes = plans.config_of(batch.view), list(batch.view.all(Node))
+    written = False
+    for index, node in enumerate(nodes):
+        if (wanted := plans.with_member(node, config, nodes)) != node and not batch.full:
+            batch.put(wanted)
+            nodes[index], written = wanted, True
+    if written or config is None or (phase := plans.next_phase(batch.view, config)) is config.phase:
+        return written
+    log.info("WireGuard enters its next phase phase=%s", phase.name.lower())
+    if phase is Phase.OFF:
+        batch.delete(config)
+    else:
+        batch.put(replace(config, phase=phase))
+    return True
+
+
+def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
+    """Raises InvalidArgument, Conflict or NotSupported."""
+    if (present := plans.config_of(view)) is not None:
+        if change.subnet not in ("", present.subnet) or change.port not in (0, present.port):
+            raise Conflict("to change WireGuard's subnet or port, turn it off first")
+        return replace(present, enabled=change.enabled)
+    if not change.enabled:
+        return None
+    config = WireGuardConfig(subnet=change.subnet or SUBNET, port=change.port or PORT)
+    try:
+        subnet = IPv4Network(config.subnet)
+    except ValueError as error:
+        raise InvalidArgument(f"invalid Subnet: {error}") from None
+    if subnet.prefixlen not in PREFIX_LENGTHS or not subnet.is_private or subnet.is_loopback or subnet.is_reserved:
+        raise InvalidArgument(f"invalid Subnet {subnet}: it must be private, with a prefix length from 8 to 24")
+    if not 0 < config.port < 1 << 16:
+        raise InvalidArgument(f"invalid Port {config.port}: it must be from 1 to 65535")
+    for node in view.all(Node):
+        _check_node(node, subnet)
+    for network in view.all(SwarmNetwork):
+        if is_requested(network.spec.driver_configuration.options):
+            raise Conflict(f"the change would interrupt the encrypted network {network.spec.name}. Remove it first")
+    return config
+
+
+def _check_node(node: Node, subnet: IPv4Network) -> None:
+    name, address = plans.name_of(node), outer_address(node)
+    if node.description is not None and node.description.level < WIREGUARD_LEVEL:
+        raise NotSupported(f"node {name} runs a release without WireGuard: upgrade all nodes first")
+    if ":" in address:
+        raise NotSupported(f"node {name} has an IPv6 address, but WireGuard needs IPv4 between the nodes")
+    if address and ip_address(address) in subnet:
+        raise Conflict(f"the address of node {name} is in {subnet}: choose another subnet")

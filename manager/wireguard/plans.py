@@ -1,0 +1,187 @@
+"""Each node's address and peers, and whether the swarm may enter its next phase. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from ipaddress import IPv4Network, ip_address
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.objects import Node, NodeState, WireGuardConfig
+from api.types.wireguard import (
+    CONFIG_ID,
+    Phase,
+    WireGuardMember,
+    WireGuardNode,
+    WireGuardPeer,
+    WireGuardPlan,
+    WireGuardReport,
+    WireGuardStatus,
+)
+from manager.spec.underlay import outer_address
+from manager.store.view import View
+
+VXLAN_PORT = 4789
+
+
+def config_of(view: View) -> WireGuardConfig | None:
+    return view.get(WireGuardConfig, CONFIG_ID)
+
+
+def report_of(node: Node) -> WireGuardReport:
+    return (node.description and node.description.wireguard) or WireGuardReport()
+
+
+def name_of(node: Node) -> str:
+    return (node.description and node.description.hostname) or node.id
+
+
+def with_member(node: Node, config: WireGuardConfig | None, nodes: Iterable[Node]) -> Node:
+    """In the swarm's phase, with the address that it has or a new one. Raises Conflict if none is free."""
+    if config is None:
+        return replace(node, wireguard=None)
+    address = node.wireguard.address if node.wireguard is not None else _free_address(config, node, nodes)
+    return replace(node, wireguard=WireGuardMember(address=address, phase=config.phase))
+
+
+def _free_address(config: WireGuardConfig, node: Node, nodes: Iterable[Node]) -> str:
+    """The search starts at a hash of the ID, so that a removed node's address is rarely reused."""
+    subnet, used = IPv4Network(config.subnet), {each.wireguard.address for each in nodes if each.wireguard}
+    count, start = subnet.num_addresses - 2, int.from_bytes(hashlib.sha256(node.id.encode()).digest()[:4])
+    for step in range(count):
+        if (address := str(subnet[1 + (start + step) % count])) not in used:
+            return address
+    raise Conflict(f"WireGuard's subnet {subnet} has no free address")
+
+
+def as_seen(node: Node | None) -> object:
+    """What the other nodes' plans depend on."""
+    if node is None or node.wireguard is None:
+        return None
+    return node.wireguard, report_of(node).public_key, _is_behind_nat(node), outer_address(node), _roles(node)
+
+
+def _roles(node: Node) -> tuple[bool, bool]:
+    return _is_ready(node), node.manager_status is not None
+
+
+def _is_ready(node: Node) -> bool:
+    return node.status.state is NodeState.READY
+
+
+def _is_behind_nat(node: Node) -> bool:
+    """Managers must be reachable, and so must an address that the user has chosen."""
+    chosen = node.description is not None and node.description.data_path_addr
+    return report_of(node).behind_nat and node.manager_status is None and not chosen
+
+
+def _members(view: View) -> list[Node]:
+    return [each for each in view.all(Node) if each.wireguard is not None and report_of(each).public_key]
+
+
+def _relay(members: Sequence[Node]) -> Node | None:
+    managers = [each for each in members if each.manager_status is not None]
+    return min(managers, key=lambda each: (not _is_ready(each), each.id), default=None)
+
+
+def _needs_relay(one: Node, other: Node) -> bool:
+    """A node behind NAT reaches the managers and public addresses. The result is the same for both nodes."""
+    if one.manager_status is not None or other.manager_status is not None:
+        return False
+    direct = [each for each in (one, other) if not _is_behind_nat(each)]
+    return not direct or (len(direct) == 1 and not _is_public(outer_address(direct[0])))
+
+
+def _is_public(address: str) -> bool:
+    try:
+        return ip_address(address).is_global
+    except ValueError:
+        return False
+
+
+def plan_of(view: View, node: Node) -> WireGuardPlan:
+    config, cluster = config_of(view), view.cluster()
+    if config is None or node.wireguard is None:
+        return WireGuardPlan()
+    members = _members(view)
+    others, relay = [each for each in members if each.id != node.id], _relay(members)
+    relayed = [_address(each) for each in others if _needs_relay(node, each)]
+    peers = {
+        report_of(each).public_key: WireGuardPeer(
+            public_key=report_of(each).public_key,
+            endpoint="" if _is_behind_nat(each) else outer_address(each),
+            addresses=[_address(each), *(relayed if each is relay else ())],
+        )
+        for each in reversed(others)  # a node that claims another's key does not displace it
+        if _address(each) not in relayed
+    }
+    checking = config.enabled and config.phase is Phase.PREPARED
+    check = {_address(each): name_of(each) for each in others if checking and _is_ready(each)}
+    detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12] if checking else ""
+    return WireGuardPlan(
+        phase=node.wireguard.phase,
+        version=f"{node.wireguard.phase.name}{detail}",
+        address=f"{node.wireguard.address}/{IPv4Network(config.subnet).prefixlen}",
+        endpoint=outer_address(node),
+        port=config.port,
+        data_port=(cluster.wire.port if cluster is not None else 0) or VXLAN_PORT,
+        peers=list(peers.values()),
+        check=check,
+    )
+
+
+def _address(node: Node) -> str:
+    assert node.wireguard is not None
+    return node.wireguard.address
+
+
+def _state(view: View, config: WireGuardConfig, node: Node) -> str:
+    report = report_of(node)
+    if not _is_ready(node):
+        return "down"
+    if report.error:
+        return "failed"
+    if node.wireguard is None or node.wireguard.phase is not config.phase:
+        return "pending"
+    checking = config.enabled and config.phase is Phase.PREPARED
+    return "ready" if report.applied == (plan_of(view, node).version if checking else config.phase.name) else "pending"
+
+
+def next_phase(view: View, config: WireGuardConfig) -> Phase:
+    """One step towards the setting, once all nodes that are up have applied the present phase. A node whose link has
+    failed does not keep WireGuard on."""
+    if config.enabled and config.phase is Phase.ENFORCED:
+        return config.phase
+    done = ("ready", "down") if config.enabled else ("ready", "down", "failed")
+    states = [_state(view, config, each) for each in view.all(Node)]
+    if all(each in done for each in states) and set(states) != {"down"}:
+        return Phase(config.phase + (1 if config.enabled else -1))
+    return config.phase
+
+
+def status_of(view: View) -> WireGuardStatus:
+    if (config := config_of(view)) is None:
+        return WireGuardStatus()
+    nodes = [
+        WireGuardNode(
+            node_id=each.id,
+            node=name_of(each),
+            address=each.wireguard.address if each.wireguard is not None else "",
+            endpoint=outer_address(each),
+            behind_nat=_is_behind_nat(each),
+            state=_state(view, config, each),
+            error=report_of(each).error,
+        )
+        for each in sorted(view.all(Node), key=name_of)
+    ]
+    is_on = config.phase is Phase.ENFORCED and all(each.state != "pending" for each in nodes)
+    relay = _relay(_members(view)) if any(each.behind_nat for each in nodes) else None
+    return WireGuardStatus(
+        state="turning off" if not config.enabled else "on" if is_on else "turning on",
+        subnet=config.subnet,
+        port=config.port,
+        relay=name_of(relay) if relay is not None else "",
+        nodes=nodes,
+    )

@@ -1,0 +1,92 @@
+"""`shoal node add` and `remove` over OpenSSH, on hosts that already run the daemon. tests/hosts has the rest."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from lab import hosts
+from lab.lab import running
+from lab.paths import VENV_BIN, tool_environment
+from lab.wait import until
+from lab.wireguard import provide
+from tests.e2e.conftest import RUN
+from tests.integration.sshhost import SSHD
+from tests.support.laptop import Laptop
+
+_SSHD = """
+set -e
+cd /run
+mkdir -p sshd
+{ grep -v ^sshd: /etc/passwd; echo 'sshd:x:105:65534::/run/sshd:/usr/sbin/nologin'; } >passwd
+echo 'root:*:19000:0:99999:7:::' >shadow
+mount --bind passwd /etc/passwd
+mount --bind shadow /etc/shadow
+echo "$1" >authorized
+ssh-keygen -q -t ed25519 -N '' -f host
+exec "$0" -f /dev/null -E /run/sshd.log -h /run/host -o PidFile=/run/sshd.pid -o AuthorizedKeysFile=/run/authorized \
+    -o StrictModes=no -o "SetEnv=PATH=$2"
+"""
+
+
+@pytest.fixture
+def lab():
+    with running(f"{RUN}-node", managers=1, workers=2) as made:
+        yield made
+
+
+@pytest.fixture
+def laptop(lab, tmp_path):
+    made = Laptop(tmp_path, lab.host("registry").init.pid)
+    path = f"{VENV_BIN}:{lab.environment()['PATH']}"
+    for name in lab.state().hosts:
+        provide(lab, name)
+        command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), made.public_key, path])
+        subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
+        until((hosts.host_run(lab.name, name) / "sshd.pid").exists, timeout_s=30, what=f"sshd on {name}")
+    return made
+
+
+@pytest.mark.timeout(400)
+def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
+    m1, w1, w2 = (f"root@{lab.host(name).address}" for name in ("m1", "w1", "w2"))
+
+    def node(*words, status=0):
+        return laptop.shoal("node", *words, status=status)
+
+    def nodes():
+        return sorted(laptop.run("docker", "node", "ls", "--format", "{{.Hostname}}:{{.ManagerStatus}}").split())
+
+    def read():
+        return laptop.shoal("exec", "db", "--", "cat", "/data/a").split()[0]
+
+    assert "pass --yes" in node("add", m1, status=1)
+    assert "create a new swarm" in node("add", m1, "--dry-run")
+    assert lab.docker("m1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"
+    assert "m1 is a manager of the swarm" in node("add", m1, "--yes")
+
+    lab.docker("w2", "swarm", "init", "--advertise-addr", "eth0")
+    assert "is in another swarm" in node("add", w2, "--yes", status=1)
+    assert "join the swarm as a worker" in node("add", w1, "--yes")
+    (hosts.host_run(lab.name, "w1") / "reboot-required").touch()
+    again = node("add", w1, "--yes", "--manager")
+    assert "join the swarm" not in again
+    assert "need a reboot" in again
+    assert nodes() == ["m1:Leader", "w1:Reachable"]
+    assert "WireGuard is on" in laptop.shoal("wireguard")
+
+    create = ("docker", "service", "create", "-q", "--init", "--name", "db", "--label", "shoal.volumes=stay")
+    mount = ("--mount", "src=data,dst=/data", "--constraint", "node.hostname==w1")
+    laptop.run(*create, *mount, "--update-monitor", "1ms", "busybox", "sleep", "1d")
+    laptop.shoal("exec", "db", "--", "sh", "-c", "echo kept >/data/a")
+    assert "has data of db, which would not move" in node("remove", "w1", "--yes", status=1)
+    assert "Pass another manager" in node("remove", "m1", "--yes", status=1)
+    assert "db will be down meanwhile" in node("reboot", "w1", "--dry-run")
+
+    changes = ("--label-add", "shoal.volumes=move", "--constraint-rm", "node.hostname==w1")
+    laptop.run("docker", "service", "update", "-q", *changes, "db")
+    assert "drain and" not in node("reboot", "w1", "--dry-run")
+    assert "move the volumes of db" in node("remove", "w1", "--yes")
+    assert (nodes(), read()) == (["m1:Leader"], "kept")
+    assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"

@@ -1,0 +1,189 @@
+"""WireGuard between nodes, with wireguard-go where the kernel has none. The tests share a swarm, and run in order."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+
+import pytest
+
+from lab import hosts, swarm
+from lab.lab import running
+from lab.network import REGISTRY
+from lab.paths import WIREGUARD_TOOLS, program, tool_environment
+from lab.wait import until
+from lab.wireguard import provide
+from tests.e2e.client import Today, fetch
+from tests.e2e.conftest import RUN
+from tests.e2e.network_load import Load
+from tests.support.laptop import SHOAL
+
+pytestmark = pytest.mark.timeout(400)
+TEXT = "content-of-the-site"
+SERVER = f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -h /www"
+SNIFF = """
+import select, socket, sys
+sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
+sniffer.bind((sys.argv[1], 3))
+print(flush=True)
+while sniffer in select.select([sniffer, sys.stdin], [], [])[0]:
+    sys.stdout.buffer.write(sniffer.recv(65536))
+"""
+SEND = """
+import socket, sys
+header = bytes([8, 0, 0, 0]) + (int(sys.argv[2]) << 8).to_bytes(4)
+frame = bytes.fromhex("ffffffffffff" "020000000001" "88b5") + b"forged-frame".ljust(50)
+socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(header + frame, (sys.argv[1], 4789))
+"""
+
+
+@pytest.fixture(scope="module")
+def lab():
+    with running(f"{RUN}-wg", managers=1, workers=2) as made:
+        swarm.form(made, members=["m1", "w1"])
+        docker(made, "m1", "network", "create", "-d", "overlay", "--attachable", "net")
+        create = ("service", "create", "-q", "--init", "--network=net", "--update-monitor=1ms")
+        docker(
+            made,
+            "m1",
+            *create,
+            "--name=web",
+            "-p8080:80",
+            "--constraint=node.hostname==w1",
+            "busybox",
+            "sh",
+            "-c",
+            SERVER,
+        )
+        docker(made, "m1", *create, "--name=client", "--mode=global", "busybox", "sleep", "1d")
+        yield made
+
+
+def docker(lab, host, *words):
+    return Today(lab.socket(host)).ok(*words).strip()
+
+
+def wireguard(lab, *words, status=0):
+    done = lab.run("m1", SHOAL, "wireguard", *words, timeout_s=300)
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def nft(lab, host, commands):
+    return hosts.run_in(lab.name, lab.host(host), [str(program("nft")), commands], env=tool_environment())
+
+
+def in_client(lab, host, script):
+    container = docker(lab, host, "ps", "-qf", "name=client")
+    return Today(lab.socket(host)).run("exec", container, "sh", "-c", script).out.strip() if container else ""
+
+
+def wait_served(lab, host):
+    until(lambda: in_client(lab, host, "timeout 3 wget -qO- web") == TEXT, timeout_s=90, what=f"web to serve {host}")
+
+
+@contextlib.contextmanager
+def capture(lab, link, *enter):
+    """On w1. Yields a buffer that has the packets after the block."""
+    packets, command = bytearray(), lab.command("w1", [*enter, sys.executable, "-I", "-c", SNIFF, link])
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=lab.environment()) as sniffer:
+        sniffer.stdout.readline()
+        yield packets
+        packets += sniffer.communicate(timeout=30)[0]
+
+
+def is_readable(lab):
+    with capture(lab, "eth0") as packets:
+        wait_served(lab, "m1")
+        assert fetch(lab, "registry", f"http://{lab.host('m1').address}:8080/").strip() == TEXT
+    assert packets
+    return TEXT.encode() in packets
+
+
+def accepts_plain_vxlan(lab):
+    (network,) = json.loads(docker(lab, "m1", "network", "inspect", "net"))
+    vni = network["Options"]["com.docker.network.driver.overlay.vxlanid_list"]
+    with capture(lab, "vxlan0", "nsenter", f"--net=/run/shoal/overlay/{network['Id']}") as packets:
+        hosts.run_in(lab.name, lab.host("registry"), [sys.executable, "-I", "-c", SEND, lab.host("w1").address, vni])
+        wait_served(lab, "m1")
+    return b"forged-frame" in packets
+
+
+@contextlib.contextmanager
+def no_failed_request(lab):
+    inside = int(docker(lab, "m1", "inspect", "-f", "{{.State.Pid}}", docker(lab, "m1", "ps", "-qf", "name=client")))
+    loads = (
+        Load(lab, "m1", ("web", 80), rate=20, inside=inside),
+        Load(lab, "registry", (lab.host("m1").address, 8080), rate=20),
+    )
+    try:
+        yield
+    finally:
+        results = [each.result() for each in loads]
+    assert [each["bad"] for each in results] == [[], []]
+    assert all(each["good"] for each in results)
+
+
+def test_it_stays_off_if_a_node_cannot_use_it(lab):
+    provide(lab, "m1")
+    (hosts.host_run(lab.name, "w1") / "lab/bin").mkdir(parents=True, exist_ok=True)
+    (broken := hosts.host_run(lab.name, "w1") / "lab/bin/wg").write_text("#!/bin/sh\necho broken >&2; exit 1\n")
+    broken.chmod(0o755)
+    assert "stays off:\n  w1: wg genkey failed: broken" in wireguard(lab, "on", status=1)
+    assert wireguard(lab) == "WireGuard is off\n"
+    assert is_readable(lab)
+    assert accepts_plain_vxlan(lab)
+
+
+def test_turning_it_on_fails_no_request_and_hides_the_traffic(lab):
+    provide(lab, "w1")
+    with no_failed_request(lab):
+        assert "WireGuard is on" in wireguard(lab, "on")
+    assert not is_readable(lab)
+    assert not accepts_plain_vxlan(lab)
+    assert in_client(lab, "m1", "cat /sys/class/net/eth0/mtu") == "1370"
+    key = (hosts.host_lib(lab.name, "w1") / "shoal/wireguard.key").read_bytes().strip()
+    managers_files = (each for each in hosts.host_lib(lab.name, "m1").glob("shoal/swarm/**/*") if each.is_file())
+    assert not any(key in each.read_bytes() for each in [*managers_files, lab.log("w1")])
+
+
+def test_it_outlives_the_daemon_and_its_rules_are_repaired(lab):
+    lab.kill("w1")
+    assert not is_readable(lab)
+    lab.start("w1")
+    nft(lab, "w1", "delete table inet shoal_wireguard")
+    until(lambda: "shoal_wireguard" in nft(lab, "w1", "list tables"), timeout_s=30, what="the rules to return")
+    assert not accepts_plain_vxlan(lab)
+
+
+def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab):
+    lab.run("registry", "sh", "-ec", "ip address add 192.168.7.1/24 dev eth0; sysctl net.ipv4.ip_forward=1")
+    chain = "chain post { type nat hook postrouting priority 100; ip saddr 192.168.7.0/24 masquerade random; }"
+    nft(lab, "registry", f"table ip nat {{ {chain}; }}")
+    move = "ip address flush dev eth0; ip address add 192.168.7.2/24 dev eth0; ip route add default via 192.168.7.1"
+    lab.run("w2", "sh", "-ec", move)
+    provide(lab, "w2")
+    token = docker(lab, "m1", "swarm", "join-token", "-q", "worker")
+    docker(lab, "w2", "swarm", "join", "--token", token, lab.host("m1").address)
+    wait_served(lab, "w2")
+    status = json.loads(wireguard(lab, "--json"))
+    *_, behind = status["Nodes"]
+    assert (status["Relay"], behind["Endpoint"], behind["BehindNat"]) == ("m1", REGISTRY, True)
+    assert not is_readable(lab)
+
+    def peers():
+        return "".join(lab.run(each, str(WIREGUARD_TOOLS / "wg"), "show", "shoal-wg").stdout for each in ("m1", "w1"))
+
+    assert peers().count(f"{behind['Address']}/32") == 2
+    docker(lab, "m1", "node", "rm", "--force", "w2")
+    until(lambda: f"{behind['Address']}/32" not in peers(), timeout_s=10, what="the peer to be removed")
+
+
+def test_turning_it_off_fails_no_request(lab):
+    with no_failed_request(lab):
+        assert wireguard(lab, "off") == "WireGuard is off\n"
+    assert is_readable(lab)
+    until(lambda: "shoal_wireguard" not in nft(lab, "w1", "list tables"), timeout_s=30, what="the rules to be removed")
+    assert not (hosts.host_lib(lab.name, "m1") / "shoal/wireguard.key").exists()

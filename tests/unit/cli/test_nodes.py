@@ -1,0 +1,122 @@
+"""The decisions of `shoal node`."""
+
+from __future__ import annotations
+
+import subprocess
+
+import msgspec
+import pytest
+
+from api.errors import Conflict, InvalidArgument
+from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
+from api.types.swarm_views import NodeView, TaskView
+from cli.swarm.nodes import facts, firewall
+from cli.swarm.nodes.host import destination
+from cli.swarm.nodes.state import State, name_of
+
+OBJECT = {"Version": {}, "CreatedAt": "", "UpdatedAt": ""}
+GOOD = (
+    "system=ubuntu\nrelease=24.04\nkernel=6.8.0-31\narchitecture=arm64\nfree_mb=9000\nhas_apt=true\nhas_systemd=true\n"
+)
+
+
+def node(name, *, up=True, leader=False):
+    view = {"ID": name, "Description": {"Hostname": name}, "Status": {"State": "ready" if up else "down"}}
+    view["Spec"] = {"Role": "manager" if name[0] == "m" else "worker", "Availability": "active"}
+    if name[0] == "m":
+        view["ManagerStatus"] = {"Leader": leader, "Reachability": "reachable" if up else "unreachable"}
+    return msgspec.convert(OBJECT | view, NodeView)
+
+
+def swarm(*nodes, **services):
+    """A service is (the nodes of its tasks, its value of shoal.volumes or "unlabeled" or None)."""
+    reports, tasks = [], []
+    for name, (places, policy) in services.items():
+        homes = [HomeReport(slot=1, node_id=each, node=each, node_state="ready", scaled_away=False) for each in places]
+        volumes = VolumesReport(policy=policy, homes=homes) if policy in ("stay", "move") else None
+        absent = dict.fromkeys(("rollout", "canary", "schedule", "scaling"))
+        counts = {"running_tasks": len(places), "desired_tasks": 2}
+        lists = {"waiting": [], "leaving": [], "problems": []}
+        reports.append(
+            ServiceReport(id=name, name=name, mode="replicated", volumes=volumes, **absent, **counts, **lists)
+        )
+        spec = {"ContainerSpec": {"Mounts": [{"Type": "volume", "Source": "data"}] * bool(policy)}}
+        task = {
+            "ID": name,
+            "Spec": spec,
+            "Name": name,
+            "Labels": {},
+            "ServiceID": name,
+            "Status": {"State": "running", "Timestamp": ""},
+            "DesiredState": "running",
+        }
+        tasks += [msgspec.convert(OBJECT | task | {"NodeID": each}, TaskView) for each in places]
+    return State(nodes=list(nodes), services=reports, tasks=tasks)
+
+
+def test_the_leader_is_last():
+    state = swarm(node("m1", leader=True), node("m2"), node("w1"))
+    assert [name_of(each) for each in state.in_order([])] == ["w1", "m2", "m1"]
+
+
+def test_a_manager_stays_while_the_quorum_needs_it():
+    state = swarm(node("m1"), node("m2"), node("m3", up=False), node("w1"))
+    with pytest.raises(Conflict, match="first repair m3"):
+        state.check_quorum(state.node("m1"))
+    state.check_quorum(state.node("w1"))
+    five = swarm(*state.nodes, node("m4"), node("m5"))
+    five.check_quorum(five.node("m1"))
+
+
+@pytest.mark.parametrize(
+    ("services", "drained"),
+    [
+        ({"web": (["w1"], None)}, True),
+        ({"web": (["w1", "m1"], None)}, False),
+        ({"web": (["w1"], None), "db": (["w1"], "stay")}, True),
+        ({"web": (["w1"], None), "db": (["w1"], "move")}, False),
+        ({"web": (["w1"], None), "db": (["w1"], "unlabeled")}, False),
+    ],
+)
+def test_a_reboot_drains_only_if_that_helps_and_leaves_volumes_in_use(services, drained):
+    state = swarm(node("m1"), node("w1"), **services)
+    assert state.needs_drain(state.node("w1")) is drained
+
+
+def test_only_what_has_become_worse_stops_the_command():
+    before = swarm(node("m1"), node("w1"), node("w2", up=False), web=(["m1", "w1"], None), broken=([], None))
+    after = swarm(node("m1"), node("w1", up=False), node("w2", up=False), web=(["m1"], None), broken=([], None))
+    assert list(before.regressions(before)) == []
+    assert list(after.regressions(before)) == ["node w1", "service web (1/2)"]
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("release=22.04", "too old"),
+        ("kernel=5.10.0", "5.15"),
+        ("architecture=armhf", "arm64"),
+        ("has_apt=false", "apt"),
+    ],
+)
+def test_an_unsupported_host_is_refused(line, reason):
+    assert list(facts.obstacles(facts.parse(GOOD))) == []
+    (found,) = facts.obstacles(facts.parse(GOOD + line))
+    assert reason in found
+
+
+@pytest.mark.parametrize("text", ["-oProxyCommand=a", "a@-b", "a@b c", "a@b;c", "a@b:0", "a:pw@b", "", "a@b\n"])
+def test_an_address_cannot_hold_options_or_commands(text):
+    with pytest.raises(InvalidArgument):
+        destination(text)
+
+
+@pytest.mark.parametrize("kind", firewall.KINDS)
+def test_vxlan_opens_only_for_nodes(kind):
+    script = firewall.script(kind, ["10.0.0.2"], 4789, wireguard_port=51820)
+    subprocess.run(["sh", "-n"], input=script.encode(), check=True)
+    rules = [each for line in script.splitlines() for each in line.split("--add") if "4789" in each]
+    assert rules
+    assert all("10.0.0.2" in each for each in rules)
+    with pytest.raises(ValueError, match="address"):
+        firewall.script(kind, ["any"], 4789)

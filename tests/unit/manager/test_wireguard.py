@@ -1,0 +1,138 @@
+"""WireGuard's phases, and the nodes' plans."""
+
+from __future__ import annotations
+
+import base64
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotSupported
+from api.types.objects import ManagerStatus, Node, NodeDescription, NodeState
+from api.types.swarm import Driver
+from api.types.wireguard import Phase, WireGuardChange, WireGuardPeer, WireGuardPlan, WireGuardReport
+from manager.controlapi.featurelevel import check_joiner
+from manager.spec.peers import address_of
+from manager.spec.underlay import underlay
+from manager.store.transitions import Component
+from manager.wireguard import plans
+from manager.wireguard.loop import advance, changed
+from tests.support.manager_networks import fill, network, node
+from tests.support.manager_store import new_store
+from worker.engine.networks.wireguard.config import settings
+
+ON, OFF = WireGuardChange(enabled=True), WireGuardChange(enabled=False)
+
+
+def key(name):
+    return base64.b64encode(name.encode().ljust(32, b"\0")).decode()
+
+
+def host(name, address, *, level=4, state=NodeState.READY):
+    manager = ManagerStatus(addr=f"{address}:2377") if name[0] == "m" else None
+    return replace(
+        node(name, address, state), description=NodeDescription(hostname=name, level=level), manager_status=manager
+    )
+
+
+class Swarm:
+    def __init__(self):
+        self.store, _ = new_store()
+
+    async def switch(self, change, *nodes):
+        await fill(self.store, *nodes)
+        await fill(self.store, changed(self.store.view(), change))
+        return await self.settle()
+
+    async def settle(self):
+        while await self.store.update(Component.MANAGER, advance):
+            pass
+        config = plans.config_of(self.store.view())
+        return config.phase if config else Phase.OFF
+
+    def node(self, name):
+        return self.store.view().get(Node, name)
+
+    def plan(self, name):
+        return plans.plan_of(self.store.view(), self.node(name))
+
+    async def report(self, *names, **fields):
+        for name in names:
+            report = WireGuardReport(public_key=key(name), applied=self.plan(name).version, behind_nat=name[0] == "n")
+            found = self.node(name)
+            described = replace(found.description, wireguard=replace(report, **fields))
+            await fill(self.store, replace(found, description=described))
+        return await self.settle()
+
+    def routes(self, name):
+        """By other node: the peer that gets its packets."""
+        names = {each.wireguard.address: each.id for each in self.store.view().all(Node)}
+        return {names[each]: names[peer.addresses[0]] for peer in self.plan(name).peers for each in peer.addresses}
+
+
+async def test_each_phase_waits_for_all_nodes_that_are_up():
+    swarm = Swarm()
+    nodes = host("m1", "10.0.0.1"), host("w1", "10.0.0.2"), host("w2", "10.0.0.3", state=NodeState.DOWN)
+    assert await swarm.switch(ON, *nodes) is Phase.PREPARED
+    assert await swarm.report("m1", "w1") is Phase.PREPARED, "m1 has confirmed a plan without w1's key"
+    assert underlay(swarm.node("w1")) == "10.0.0.2"
+    assert await swarm.report("m1") is Phase.USED
+    assert underlay(swarm.node("w1")) == address_of(swarm.node("w1")).addr == swarm.node("w1").wireguard.address
+    assert await swarm.report("m1") is await swarm.report("w1", error="no link") is Phase.USED
+    assert await swarm.report("w1") is Phase.ENFORCED
+    assert plans.status_of(swarm.store.view()).state == "turning on"
+    await swarm.report("m1", "w1")
+    assert plans.status_of(swarm.store.view()).state == "on"
+    with pytest.raises(NotSupported, match="wireguard"):
+        check_joiner(swarm.store.view(), 3)
+
+    assert await swarm.switch(OFF) is Phase.USED
+    assert await swarm.report("m1", "w1") is Phase.PREPARED
+    assert await swarm.report("m1", "w1") is Phase.OFF
+    assert (swarm.node("w2").wireguard, swarm.plan("w2")) == (None, WireGuardPlan())
+
+
+async def test_a_manager_that_is_up_relays_for_nodes_behind_nat():
+    swarm = Swarm()
+    addresses = {
+        "m1": "10.0.0.1",
+        "m2": "10.0.0.2",
+        "w1": "10.0.0.3",
+        "w2": "1.2.3.4",
+        "n1": "5.5.5.5",
+        "n2": "5.5.5.5",
+    }
+    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    await swarm.report(*addresses)
+    assert swarm.routes("n1") == {"m1": "m1", "m2": "m2", "w1": "m1", "w2": "w2", "n2": "m1"}
+    assert swarm.routes("w1") == {"m1": "m1", "m2": "m2", "w2": "w2", "n1": "m1", "n2": "m1"}
+    assert {peer.endpoint for peer in swarm.plan("m1").peers} == {"10.0.0.2", "10.0.0.3", "1.2.3.4", ""}
+    await fill(swarm.store, replace(swarm.node("m1"), status=replace(swarm.node("m1").status, state=NodeState.DOWN)))
+    assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
+
+
+@pytest.mark.parametrize(
+    ("present", "change", "error"),
+    [
+        (host("w1", "10.0.0.2", level=3, state=NodeState.DOWN), ON, NotSupported),
+        (host("w1", "fd00::2"), ON, NotSupported),
+        (host("w1", "198.18.0.2"), ON, Conflict),
+        (network(driver_configuration=Driver(name="overlay", options={"encrypted": ""})), ON, Conflict),
+        (host("w1", "10.0.0.2"), replace(ON, subnet="8.8.0.0/16"), InvalidArgument),
+        (host("w1", "10.0.0.2"), replace(ON, subnet="10.9.0.1/16"), InvalidArgument),
+        (host("w1", "10.0.0.2"), replace(ON, port=-1), InvalidArgument),
+    ],
+)
+async def test_refusals(present, change, error):
+    with pytest.raises(error):
+        await Swarm().switch(change, present)
+
+
+def test_a_node_cannot_write_into_the_configuration_of_another():
+    peers = [
+        WireGuardPeer(public_key=key("a") + "\nAllowedIPs = 0.0.0.0/0", addresses=["198.18.0.2"]),
+        WireGuardPeer(public_key=key("b"), endpoint="10.0.0.1\n[Peer]", addresses=["198.18.0.3"]),
+        WireGuardPeer(public_key=key("c"), endpoint="10.0.0.4", addresses=["198.18.0.4"]),
+    ]
+    text = settings(WireGuardPlan(peers=peers), key("own"), behind_nat=False)
+    assert [line for line in text.splitlines() if "Allowed" in line] == ["AllowedIPs = 198.18.0.4/32"]

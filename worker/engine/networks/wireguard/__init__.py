@@ -1,0 +1,1 @@
+"""This node's WireGuard link to the other nodes (docs/design/wireguard.md)."""

@@ -1,0 +1,80 @@
+"""A plan as the configuration of `wg`, and as firewall rules. Pure.
+
+Keys come from other nodes, so every value is parsed before it is written.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from ipaddress import IPv4Address, IPv4Interface
+from typing import Final
+
+from api.types.wireguard import LINK, Phase, WireGuardPlan
+from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
+
+TABLE: Final = "shoal_wireguard"
+REMOVE_RULES: Final = f"add table inet {TABLE}\ndelete table inet {TABLE}"
+CHECK_PORT: Final = 1
+"""Nothing listens there. The kernel's refusal shows that the host's firewall accepts the link's packets."""
+KEEPALIVE_S: Final = 20
+_KEY: Final = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+
+
+def settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
+    """For `wg syncconf`. A peer with an invalid key or endpoint is left out."""
+    lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {plan.port:d}"]
+    for peer in plan.peers:
+        if _KEY.fullmatch(peer.public_key) and (not peer.endpoint or _is_ipv4(peer.endpoint)):
+            allowed = ", ".join(f"{IPv4Address(each)}/32" for each in peer.addresses)
+            lines += ["[Peer]", f"PublicKey = {peer.public_key}", f"AllowedIPs = {allowed}"]
+            lines += [f"Endpoint = {peer.endpoint}:{plan.port:d}"] * bool(peer.endpoint)
+            lines += [f"PersistentKeepalive = {KEEPALIVE_S if behind_nat else 'off'}"]
+    return "\n".join(lines) + "\n"
+
+
+def _is_ipv4(text: str) -> bool:
+    try:
+        IPv4Address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def rules(plan: WireGuardPlan, peer_port: int) -> str:
+    """One transaction that replaces the table."""
+    chains = {"input": _input(plan, peer_port), "forward": _forward(plan), "output": _output(plan)}
+    lines = [REMOVE_RULES, f"table inet {TABLE} {{"]
+    for name, found in chains.items():
+        lines += [f"chain {name} {{", f"type filter hook {name} priority -10; policy accept;", *found, "}"]
+    return "\n".join([*lines, "}"])
+
+
+def _vxlan(plan: WireGuardPlan) -> str:
+    return f"udp dport {{ {plan.data_port:d}, {ENCRYPTED_PORT} }}"
+
+
+def _input(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
+    """Other nodes reach only Shoal's ports, so a firewall can accept everything on the link."""
+    tcp = ", ".join(str(each) for each in sorted({CHECK_PORT, peer_port} - {0}))
+    for allowed in (_vxlan(plan), f"tcp dport {{ {tcp} }}", "meta l4proto { esp, icmp }", "ct state established"):
+        yield f'iifname "{LINK}" {allowed} accept'
+    yield f'iifname "{LINK}" drop'
+    yield 'iifname "lo" accept'
+    yield f"ip daddr {IPv4Interface(plan.address).network} drop"
+    if plan.phase is Phase.ENFORCED:
+        yield f"{_vxlan(plan)} drop"
+
+
+def _forward(plan: WireGuardPlan) -> Iterator[str]:
+    """A manager relays. Containers must not send with their host's address in the tunnel."""
+    yield f'iifname "{LINK}" oifname != "{LINK}" drop'
+    yield f'oifname "{LINK}" iifname != "{LINK}" drop'
+
+
+def _output(plan: WireGuardPlan) -> Iterator[str]:
+    """Without the link, its subnet would follow the default route."""
+    yield f'oifname {{ "lo", "{LINK}" }} accept'
+    yield f"ip daddr {IPv4Interface(plan.address).network} drop"
+    if plan.phase is Phase.ENFORCED:
+        yield f"{_vxlan(plan)} drop"

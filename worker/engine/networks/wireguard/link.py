@@ -1,0 +1,105 @@
+"""The link in the host's namespace, configured with `wg`. Blocking. Raises OSError or NotSupported."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import errno
+import socket
+import subprocess
+from collections.abc import Iterable
+from ipaddress import IPv4Interface
+from pathlib import Path
+from typing import Final
+
+from api.errors import Conflict, Internal, NotSupported
+from api.types.wireguard import LINK
+from base.atomicfile import write_durably
+from worker.engine.networks.kernel.links import index_of
+from worker.engine.networks.kernel.rtnl import RouteSocket
+from worker.engine.networks.kernel.sysctls import sysctl
+
+KIND: Final = "wireguard"
+OVERHEAD_BYTES: Final = 80
+"""WireGuard's own default, which also fits IPv6."""
+MTU_MAX: Final = 1420
+WG_S: Final = 20.0
+_IP_MTU: Final = 14
+
+
+def keys(path: Path) -> tuple[str, str]:
+    """The private and the public key. A new one replaces a missing or damaged one."""
+    with contextlib.suppress(FileNotFoundError, ValueError):
+        if len(base64.b64decode(private := path.read_text().strip(), validate=True)) == 32:
+            return private, wg("pubkey", text=private).strip()
+    private = wg("genkey").strip()
+    write_durably(path, f"{private}\n".encode())
+    return private, wg("pubkey", text=private).strip()
+
+
+def wg(*words: str, text: str = "") -> str:
+    """Raises Internal. Its errors can quote the configuration, so they are cut before that."""
+    try:
+        done = subprocess.run(["wg", *words], input=text, capture_output=True, text=True, timeout=WG_S, check=False)
+    except FileNotFoundError:
+        raise NotSupported("the program wg is missing: install wireguard-tools") from None
+    except subprocess.TimeoutExpired:
+        raise Internal(f"wg {words[0]} has not ended within {WG_S:.0f} s") from None
+    if done.returncode:
+        raise Internal(f"wg {words[0]} failed: {done.stderr.partition('`')[0].strip()}")
+    return done.stdout
+
+
+def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
+    """A link of that name from a program in user space is used too."""
+    with RouteSocket() as route:
+        if (index := index_of(LINK)) is None:
+            try:
+                route.add_link(LINK, KIND)
+            except OSError as error:
+                if error.errno == errno.EOPNOTSUPP:
+                    raise NotSupported("the kernel has no WireGuard") from None
+                raise
+            index = socket.if_nametoindex(LINK)
+        present = [each for each in route.subnets(index) if isinstance(each, IPv4Interface)]
+        if present != [address]:
+            for on, other in route.addresses():
+                if on != index and ":" not in other and IPv4Interface(other).ip in address.network:
+                    raise Conflict(f"the host's address {other} is in WireGuard's subnet {address.network}")
+            route.name_owner(index, owner)
+            for each in present:
+                route.remove_address(index, each)
+            route.add_address(index, str(address.ip), address.network.prefixlen)
+            sysctl(f"ipv4/conf/{LINK}/send_redirects", "0")
+            sysctl(f"ipv4/conf/{LINK}/accept_redirects", "0")
+        route.set_mtu(index, mtu)
+        route.up(index)
+
+
+def remove() -> None:
+    if (index := index_of(LINK)) is None:
+        return
+    with RouteSocket() as route:
+        if route.kind(index) == KIND:
+            route.remove_link(index)
+            return
+        for each in route.subnets(index):
+            if isinstance(each, IPv4Interface):
+                route.remove_address(index, each)
+    with contextlib.suppress(NotSupported):
+        wg("setconf", LINK, "/dev/null")
+
+
+def is_own(address: str) -> bool:
+    with RouteSocket() as route:
+        return any(each.partition("/")[0] == address for _, each in route.addresses())
+
+
+def mtu_towards(endpoints: Iterable[str]) -> int:
+    """What fits the routes to all of them."""
+    found = [MTU_MAX]
+    for each in filter(None, endpoints):
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError, ValueError):
+            probe.connect((str(IPv4Interface(each).ip), 1))
+            found.append(probe.getsockopt(socket.IPPROTO_IP, _IP_MTU) - OVERHEAD_BYTES)
+    return min(found)

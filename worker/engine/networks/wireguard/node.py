@@ -1,0 +1,202 @@
+"""Applies the managers' plan, keeps the kernel in line with it, and reports the result.
+
+The link and its rules outlive the daemon. After a boot they come from the stored plan, before any overlay exists.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from ipaddress import IPv4Interface
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.errors import Internal, ShoalError
+from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport
+from base.atomicfile import write_durably
+from base.offload import Pool
+from base.supervise import OnFailure, TaskOwner, to_its_end
+from base.taskhealth import busy
+from worker.engine.networks.firewall.hostrules import HostRules
+from worker.engine.networks.kernel.nft import Nft
+from worker.engine.networks.wireguard import config, link
+
+log = logging.getLogger(__name__)
+
+CHECK_S: Final = 10.0
+RETRY_S: Final = 1.0
+CONNECT_S: Final = 2.0
+PATIENCE_S: Final = 20.0
+"""Before a node that does not respond is reported. A lost handshake is repeated after 5 s."""
+
+
+class WireGuard:
+    """One per daemon."""
+
+    def __init__(self, data_root: Path, host_rules: HostRules, peer_port: int) -> None:
+        self.report: WireGuardReport | None = None
+        self.mtu = 0
+        """Of the link; 0 without one."""
+        self.announce: Callable[[], None] = lambda: None
+        """Called when `report` has changed."""
+        self._plan_file, self._key_file = data_root / "wireguard.plan", data_root / "wireguard.key"
+        self._host_rules, self._peer_port = host_rules, peer_port
+        self._plan = WireGuardPlan()
+        self._keys = ("", "")
+        self._in_force = False
+        """The overlays follow the plan's phase."""
+        self._since_s = 0.0
+        self._written: dict[str, tuple[str, str]] = {}
+        """For the rules and the peers: our text, and how it was listed afterwards."""
+        self._wake = asyncio.Event()
+        self._lock = asyncio.Lock()
+        self._owner, self._pool, self._nft = TaskOwner("wireguard"), Pool("wireguard", 1), Nft()
+
+    async def start_up(self) -> None:
+        """Raises Internal for a damaged plan, without which the node would accept plain VXLAN."""
+        try:
+            self._plan = msgspec.json.decode(self._plan_file.read_bytes(), type=WireGuardPlan)
+        except FileNotFoundError:
+            pass
+        except msgspec.DecodeError as error:
+            raise Internal(f"{self._plan_file} is damaged ({error}). Remove it: the managers send it again") from None
+        else:
+            await self._check(new=True)
+        self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
+
+    async def close(self) -> None:
+        await self._owner.close()
+        await self._nft.close()
+        self._pool.close()
+
+    async def apply(self, plan: WireGuardPlan) -> None:
+        """Before the overlays get the same message. A failure is reported, and retried."""
+        if plan == self._plan:
+            return
+        if plan.version != self._plan.version:
+            self._in_force, self._since_s = False, asyncio.get_running_loop().time()
+        if plan.phase is not Phase.OFF:
+            await to_its_end(self._pool.run(write_durably, self._plan_file, msgspec.json.encode(plan)))
+        self._plan = plan
+        await to_its_end(self._check(new=True))
+
+    def confirm(self) -> None:
+        """The overlays have applied the managers' last message."""
+        if not self._in_force:
+            self._in_force = True
+            self._wake.set()
+
+    def check_now(self) -> None:
+        self._wake.set()
+
+    async def _keep(self) -> None:
+        while True:
+            report = self.report
+            settled = report is None or (report.applied == self._plan.version and not report.error)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None if report is None else CHECK_S if settled else RETRY_S):
+                    await self._wake.wait()
+            self._wake.clear()
+            if self.report is not None:
+                with busy():
+                    await self._check(new=False)
+                await self._confirm_peers()
+
+    async def _check(self, *, new: bool) -> None:
+        async with self._lock:
+            plan, report = self._plan, self.report or WireGuardReport()
+            try:
+                if plan.phase is Phase.OFF:
+                    await self._remove()
+                    self._set(None)
+                    return
+                behind_nat = await self._write(plan, new=new)
+            except (ShoalError, OSError) as error:
+                self._set(replace(report, applied="", error=str(error)))
+                self._since_s = asyncio.get_running_loop().time()
+                if new:
+                    self._wake.set()
+                return
+            report = replace(report, public_key=self._keys[1], behind_nat=behind_nat)
+            if not plan.check:
+                report = replace(report, applied=plan.version if self._in_force else report.applied, error="")
+            self._set(report)
+            if new:
+                self._wake.set()
+
+    async def _write(self, plan: WireGuardPlan, *, new: bool) -> bool:
+        """The rules come first, so that a failure leaves no way for plain text. Returns whether this is behind NAT."""
+        rules = config.rules(plan, self._peer_port)
+        if self._written.get("rules") != (rules, await self._listed_rules()):
+            await self._nft.run(rules)
+            self._written["rules"] = rules, await self._listed_rules()
+        if not self._keys[0]:
+            self._keys = await self._pool.run(link.keys, self._key_file)
+        mtu = self.mtu
+        if new or not mtu:
+            mtu = await self._pool.run(link.mtu_towards, [each.endpoint for each in plan.peers])
+        await self._pool.run(link.ensure, IPv4Interface(plan.address), mtu, self._host_rules.table)
+        self.mtu = mtu
+        await self._host_rules.set_relayed_links([LINK])
+        behind_nat = not await self._pool.run(link.is_own, plan.endpoint)
+        await self._pool.run(self._write_peers, config.settings(plan, self._keys[0], behind_nat=behind_nat))
+        return behind_nat
+
+    def _write_peers(self, settings: str) -> None:
+        def listed() -> str:
+            found = (link.wg("show", LINK, each) for each in ("public-key", "listen-port", "allowed-ips"))
+            return "\n".join(sorted("".join(found).split()))
+
+        if self._written.get("peers") != (settings, listed()):
+            link.wg("syncconf", LINK, "/dev/stdin", text=settings)
+            self._written["peers"] = settings, listed()
+
+    async def _listed_rules(self) -> str:
+        try:
+            return await self._nft.run(f"list table inet {config.TABLE}")
+        except Internal:
+            return ""
+
+    async def _remove(self) -> None:
+        await self._pool.run(link.remove)
+        await self._host_rules.set_relayed_links([])
+        await self._nft.run(config.REMOVE_RULES)
+        for path in (self._key_file, self._plan_file):
+            path.unlink(missing_ok=True)
+        self._keys, self._written, self.mtu = ("", ""), {}, 0
+
+    async def _confirm_peers(self) -> None:
+        plan, report = self._plan, self.report
+        if not plan.check or report is None or report.applied == plan.version or "peers" not in self._written:
+            return
+        responses = await asyncio.gather(*map(_responds, plan.check))
+        silent = sorted(name for name, responds in zip(plan.check.values(), responses, strict=True) if not responds)
+        if plan is not self._plan or self.report is None:
+            return
+        if not silent:
+            self._set(replace(self.report, applied=plan.version, error=""))
+        elif asyncio.get_running_loop().time() - self._since_s > PATIENCE_S:
+            hint = f"firewalls must allow UDP port {plan.port}, and all packets that arrive on {LINK}"
+            self._set(replace(self.report, error=f"no response from {', '.join(silent[:5])}: {hint}"))
+
+    def _set(self, report: WireGuardReport | None) -> None:
+        if report != self.report:
+            if report is not None and report.error and (self.report is None or report.error != self.report.error):
+                log.error("WireGuard does not work error=%r", report.error)
+            self.report = report
+            self.announce()
+
+
+async def _responds(address: str) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(address, config.CHECK_PORT)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    writer.close()
+    return True
