@@ -8,12 +8,14 @@ an older version later is not moved again. Runs on the leader; the store shows w
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 
 import msgspec
 
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
+from api.wire import secretenv
 from manager.labels import follow, revisions
 from manager.labels.definitions import FOLLOW
 from manager.store.store import Batch, Store
@@ -45,7 +47,9 @@ def _step(batch: Batch) -> str:
                 continue
             if follow.names_nothing(batch.view, kind, dependency):
                 continue  # not done: it stays a problem, and a corrected label takes effect
-            older = {each.id for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)}
+            older = {
+                each.id: each.spec.name for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)
+            }
             skipped = False
             for service in batch.view.all(Service):
                 with batch.isolated(service.id) as outcome:
@@ -61,8 +65,12 @@ def _step(batch: Batch) -> str:
     return ""
 
 
-def moved(service: Service, kind: Kind, older: set[str], dependency: Secret | Config) -> ServiceSpec:
-    """The service's spec with the new version in place of older versions, as the same files; unchanged without any."""
+def moved(service: Service, kind: Kind, older: Mapping[str, str], dependency: Secret | Config) -> ServiceSpec:
+    """The service's spec with the new version in place of older versions, as the same files; unchanged without any.
+
+    `older`: their names by id.
+    """
+    labels = service.spec.labels
     template = service.spec.task_template
     container = template.container_spec
     if kind == "secret":
@@ -72,7 +80,9 @@ def moved(service: Service, kind: Kind, older: set[str], dependency: Secret | Co
             else each
             for each in container.secrets
         ]
-        changed = msgspec.structs.replace(container, secrets=secrets)
+        variables = {name: dependency.spec.name for name, old in container.secret_env.items() if old in older.values()}
+        labels = labels | {secretenv.PREFIX + name: new for name, new in variables.items()}
+        changed = msgspec.structs.replace(container, secrets=secrets, secret_env=container.secret_env | variables)
     else:
         configs = [
             msgspec.structs.replace(each, config_id=dependency.id, config_name=dependency.spec.name)
@@ -84,5 +94,5 @@ def moved(service: Service, kind: Kind, older: set[str], dependency: Secret | Co
     if changed == container:
         return service.spec
     return msgspec.structs.replace(
-        service.spec, task_template=msgspec.structs.replace(template, container_spec=changed)
+        service.spec, labels=labels, task_template=msgspec.structs.replace(template, container_spec=changed)
     )

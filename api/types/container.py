@@ -232,6 +232,8 @@ class CreateOptions(msgspec.Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
     secret_paths: list[str] = msgspec.field(name="handed", default_factory=list)
     """Paths of the secrets and configs of a swarm, put there at each start."""
+    secret_env: bool = False
+    """The container has variables from secrets of a swarm."""
 
 
 class CreateResponse(Api, kw_only=True):

@@ -37,6 +37,8 @@ HISTORY_LEVEL = 4
 """The first level whose managers store the locks and revisions of stacks, and whose nodes look into directories."""
 TIMELINE_LEVEL = 4
 """The first level whose nodes keep and search logs, and record the timeline and rates."""
+SECRET_ENV_LEVEL = 4
+"""The first level whose managers resolve secrets as variables."""
 AUDIT_LEVEL = 4
 """The first level whose nodes write an audit log."""
 ALERTS_LEVEL = 4

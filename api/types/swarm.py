@@ -171,7 +171,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     level: ClassVar[Levels] = dict.fromkeys(
         ("healthcheck", "hosts", "dns_config", "init", "open_stdin", "privileges", "stop_signal", "read_only",
          "capability_add", "capability_drop", "sysctls", "ulimits", "secrets", "configs"), 1
-    ) | {"oom_score_adj": 2, "wait_for_attach": 3}  # fmt: skip
+    ) | {"oom_score_adj": 2, "wait_for_attach": 3, "secret_env": 4}  # fmt: skip
 
     image: str = ""
     labels: dict[str, str] = {}
@@ -204,6 +204,13 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     configs: list[ConfigReference] = []
     wait_for_attach: bool = False
     """Not in Docker. The container starts once a client has attached, and its input ends with that client's."""
+    secret_env: dict[str, str] = {}
+    """Not in Docker. The names of secrets by variable, which the leader takes from the labels `shoal.env.*`."""
+
+    @property
+    def has_dependencies(self) -> bool:
+        """Whether its node needs secrets or configs."""
+        return bool(self.secrets or self.configs or self.secret_env)
 
 
 class Resources(Spec, frozen=True, kw_only=True):

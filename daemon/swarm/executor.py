@@ -15,6 +15,7 @@ def task_engine(engine: Engine, images: ImageApi, reach: Reach, *, options: bool
     """What runs this node's tasks. For `reach` and `options` see `EngineAdapter`."""
     adapter = EngineAdapter(engine.containers, images, engine.volumes, engine.networks, reach, options=options)
     engine.containers.secret_mounts.source = adapter.files_of
+    engine.containers.secret_env.source = adapter.variables_of
     return adapter
 
 

@@ -81,7 +81,7 @@ class Mutations:
         def change(batch: Batch) -> str:
             if batch.view.service_named(spec.name) is not None:
                 raise Conflict(f"name conflicts with an existing object: service {spec.name} already exists")
-            found = networks.with_networks(batch.view, spec)
+            found = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
             networks.check_ingress(batch.view, found)
             secrets.check_references(batch.view, found)
             ports.check_free(batch.view.all(Service), found, "")
@@ -110,7 +110,7 @@ class Mutations:
                 raise NotSupported("renaming services is not supported")
             if spec.mode.name != service.spec.mode.name:
                 raise NotSupported("service mode change is not allowed")
-            spec = networks.with_networks(batch.view, spec)
+            spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
             networks.check_ingress(batch.view, spec)
             secrets.check_references(batch.view, spec)
             ports.check_free(batch.view.all(Service), spec, service.id)

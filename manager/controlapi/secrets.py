@@ -18,12 +18,13 @@ from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
-from api.wire import templates
+from api.wire import secretenv, templates
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
 from manager.httpproxy.checks import services_using
 from manager.labels.canary import specs_in_use
+from manager.labels.variables import secrets_of
 from manager.labels.volumesets import backup_secret
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
@@ -88,7 +89,7 @@ class DependencyMutations:
             users = [
                 service.spec.name
                 for service in batch.view.all(Service)
-                if any(dependency.id in used_by(spec) for spec in specs_in_use(service))
+                if any(_uses(spec, dependency) for spec in specs_in_use(service))
                 or (operation.kind, dependency.spec.name) == ("secret", backup_secret(batch.view, service))
             ]
             routed = services_using(batch.view, operation.kind, dependency.spec.name)
@@ -150,10 +151,30 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
 # --- their services --------------------------------------------------------------------------------------------------
 
 
+def _uses(spec: ServiceSpec, dependency: Secret | Config) -> bool:
+    as_variable = dependency.spec.name in spec.task_template.container_spec.secret_env.values()
+    return dependency.id in used_by(spec) or (as_variable and isinstance(dependency, Secret))
+
+
 def used_by(spec: ServiceSpec) -> set[str]:
     """The ids of the secrets and configs of a service's containers."""
     container = spec.task_template.container_spec
     return {each.secret_id for each in container.secrets} | {each.config_id for each in container.configs}
+
+
+def with_variables(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """With the secrets that its labels name, whatever the client has sent for them. Raises InvalidArgument."""
+    task, container = spec.task_template, spec.task_template.container_spec
+    found = {}
+    for name, secret in secrets_of(view, spec).items():
+        if secret is None:  # the text may be a password, given by mistake
+            raise InvalidArgument(f"label {secretenv.PREFIX}{name}: there is no secret with this name")
+        secretenv.value_of(name, secret.spec.data)
+        found[name] = secret.spec.name
+    if found == container.secret_env:
+        return spec
+    replace = msgspec.structs.replace
+    return replace(spec, task_template=replace(task, container_spec=replace(container, secret_env=found)))
 
 
 def check_references(view: View, spec: ServiceSpec) -> None:
@@ -170,6 +191,8 @@ def check_references(view: View, spec: ServiceSpec) -> None:
     _check_files("config", container)
     _check_there(view, "secret", [(each.secret_id, each.secret_name) for each in container.secrets])
     _check_there(view, "config", [(each.config_id, each.config_name) for each in container.configs])
+    if missing := [name for name in container.secret_env.values() if view.dependency_named("secret", name) is None]:
+        raise InvalidArgument(f"secret not found: {', '.join(missing)}")
 
 
 def _check_files(kind: Kind, container: ContainerSpec) -> None:

@@ -117,7 +117,7 @@ class AssignmentSet:
                 self._with_dependencies.pop(task_id, None)
             else:
                 self._wanted[task_id] = task
-                if task.spec.container_spec.secrets or task.spec.container_spec.configs:
+                if task.spec.container_spec.has_dependencies:
                     self._with_dependencies[task_id] = None
             self._task_networks.put(task_id, dict.fromkeys(networks_of(task)) if task is not None else {})
         self._task_networks.take_changed()

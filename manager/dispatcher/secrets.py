@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from api.types.objects import Task, TaskState
 from api.types.secret import Dependency, DependencySpec
+from api.wire import secretenv
 from manager.store.view import View
 
 
@@ -17,7 +18,7 @@ def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
     found: dict[str, Dependency] = {}
     for task in tasks:
         container = task.spec.container_spec
-        if not (container.secrets or container.configs):
+        if not container.has_dependencies:
             continue
         if task.desired_state > TaskState.RUNNING or task.status.state.terminal:
             continue
@@ -25,6 +26,9 @@ def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
             _add(found, view.dependency("secret", secret.secret_id))
         for config in container.configs:
             _add(found, view.dependency("config", config.config_id))
+        for name in container.secret_env.values():
+            if (named := view.dependency_named("secret", name)) is not None:
+                found[secretenv.ID_PREFIX + named.id] = named
     return found
 
 

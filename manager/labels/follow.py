@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from api.types.secret import Config, Kind, Secret
 from api.types.swarm import ServiceSpec
 from manager.labels.definitions import FOLLOW
+from manager.labels.variables import secrets_of
 from manager.store.view import View
 
 _VERSION = re.compile(r"(?:[._-]v?\d+)+$")
@@ -37,7 +38,8 @@ def warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     """About secrets and configs that have been rotated. A stack file that still names one undoes the rotation."""
     container = spec.task_template.container_spec
     used: dict[Kind, set[str]] = {
-        "secret": {each.secret_id for each in container.secrets},
+        "secret": {each.secret_id for each in container.secrets}
+        | {each.id for each in secrets_of(view, spec).values() if each is not None},
         "config": {each.config_id for each in container.configs},
     }
     for kind, ids in used.items():

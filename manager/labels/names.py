@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, publishing, runoptions
+from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.cron import schedule as cron
 from manager.labels import canary, volumelabels
 from manager.labels.definitions import FOLLOW
@@ -40,7 +40,7 @@ SET_BY_SHOAL: Final = frozenset(
     }
 )
 """The labels that Shoal itself gives to other objects."""
-_FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX, *httplabels.FAMILIES)
+_FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX, secretenv.PREFIX, *httplabels.FAMILIES)
 """Their own checks refuse unknown names."""
 _ALIASES: Final = ((cron.ZONE, cron.TIMEZONE), (volumelabels.TIMEZONE, volumelabels.ZONE))
 WARNINGS_MAX: Final = 10

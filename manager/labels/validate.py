@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from api.types.lease import EXCLUSIVE
-from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, Need
+from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, SECRET_ENV_LEVEL, Need
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, publishing, runoptions
+from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
@@ -54,6 +54,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(autoscaling.SCALE, autoscaling.check_scale, level=2),
     ServiceLabel(publishing.PREFIX, publishing.check, level=2),
     ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
+    ServiceLabel(secretenv.PREFIX, secretenv.check, level=SECRET_ENV_LEVEL),
     ServiceLabel(httplabels.PREFIX, httplabels.check, level=3),
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
 )

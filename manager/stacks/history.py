@@ -41,7 +41,8 @@ def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
         each if (network := view.get(SwarmNetwork, each.target)) is None else replace(each, target=network.spec.name)
         for each in spec.task_template.networks
     ]
-    return replace(spec, task_template=replace(spec.task_template, networks=attachments))
+    container = replace(spec.task_template.container_spec, secret_env={})  # follows from the labels
+    return replace(spec, task_template=replace(spec.task_template, networks=attachments, container_spec=container))
 
 
 def new(stack: str, number: int, now: int, result: Result) -> StackRevision:

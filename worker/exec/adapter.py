@@ -191,17 +191,24 @@ class EngineAdapter:
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""
+        return self.dependencies.files(self._task_with_secrets(container_id))
+
+    async def variables_of(self, container_id: str) -> Sequence[str]:
+        """Likewise, for variables from secrets."""
+        return self.dependencies.variables(self._task_with_secrets(container_id))
+
+    def _task_with_secrets(self, container_id: str) -> Task:
         task = self._with_secrets.get(container_id)
         if task is None:
             raise Conflict(f"container {container_id} can't start: its secrets and configs were removed with its task")
-        return self.dependencies.files(task)
+        return task
 
     async def observe(self, task: Task) -> Observation:
         """By the known id, else by label: also a container from before a crash is found."""
         seen = await self._observe(task)
         if seen.container_id:
             self._health[seen.container_id] = seen.health
-        if seen.container_id and used(task.spec.container_spec):
+        if seen.container_id and task.spec.container_spec.has_dependencies:
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:
             self._need_client.add(seen.container_id)
@@ -252,7 +259,9 @@ class EngineAdapter:
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
             secret_paths = [target_path(kind, target) for kind, _, _, target in used(task.spec.container_spec)]
-            options = CreateOptions(secret_paths=secret_paths, image_id=image_id)
+            options = CreateOptions(
+                secret_paths=secret_paths, secret_env=bool(task.spec.container_spec.secret_env), image_id=image_id
+            )
             response = await self._containers.create(task.name, body, options)
             try:
                 for network_id, settings in list(endpoints(task).items())[1:]:

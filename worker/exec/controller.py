@@ -24,7 +24,7 @@ from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base import diskerrors
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
-from worker.exec.dependencies import DependencyStore, used
+from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
 from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
 
@@ -196,7 +196,7 @@ class Controller:
     async def _act(self, action: Action, seen: Observation) -> None:
         error = None
         # secrets and configs come from a manager, who may be away
-        if action is Action.START and used(self.task.spec.container_spec):
+        if action is Action.START and self.task.spec.container_spec.has_dependencies:
             error = await self._perform(self._engine.dependencies.ready(self.task), interruptible=True)
             if self._ending.is_set():
                 return

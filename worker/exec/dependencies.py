@@ -14,7 +14,7 @@ from api.errors import NotFound, Unavailable
 from api.types.objects import Task
 from api.types.secret import Dependency, Kind
 from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget
-from api.wire import templates
+from api.wire import secretenv, templates
 from base.gotemplate import Record
 from worker.engine.containers.rootfs.secrets import SecretFile
 
@@ -47,9 +47,26 @@ class DependencyStore:
     async def ready(self, task: Task) -> None:
         """Wait for a manager's message, if the task has secrets or configs. Raises NotFound for a secret or config
         missing in the swarm."""
-        if used(task.spec.container_spec):
+        if task.spec.container_spec.has_dependencies:
             await self._changed.wait()
             self.files(task)
+            self.variables(task)
+
+    def variables(self, task: Task) -> list[str]:
+        """`NAME=VALUE` for those from secrets. Raises NotFound, InvalidArgument, Unavailable."""
+        found = []
+        for name, secret in task.spec.container_spec.secret_env.items():
+            if not self._changed.is_set():
+                raise Unavailable("no manager has sent the secrets of this task yet")
+            held = (each for each in reversed(self._held.values()) if each.id.startswith(secretenv.ID_PREFIX))
+            dependency = next((each for each in held if each.spec.name == secret), None)
+            if dependency is None:
+                raise NotFound(f"secret {secret} not found")
+            data = dependency.spec.data
+            if dependency.spec.templating is not None:
+                data = self._filled(task, f"secret {secret}", data, hidden=True)
+            found.append(f"{name}={secretenv.value_of(name, data)}")
+        return found
 
     def files(self, task: Task) -> Sequence[SecretFile]:
         """The files for the task's container. Raises NotFound, Unavailable."""

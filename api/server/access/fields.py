@@ -188,7 +188,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm.ContainerSpec": Fields(
         "Image Hostname Dir User Groups TTY OpenStdin ReadOnly Mounts StopSignal StopGracePeriod Healthcheck Hosts "
         "DNSConfig Privileges Init Sysctls CapabilityAdd CapabilityDrop Ulimits OomScoreAdj Secrets Configs "
-        "WaitForAttach",
+        "WaitForAttach SecretEnv",
         Command=command,
         Args=arguments,
         Env=variables,

@@ -15,6 +15,7 @@ from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
+from api.wire import secretenv
 from api.wire.specdiff import differences
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.retry import once, retried
@@ -184,16 +185,17 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
     """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it."""
     containers = [spec.task_template.container_spec for spec in kept]
     needed = {("secret", each.secret_name) for container in containers for each in container.secrets}
+    needed |= {("secret", name) for spec in kept for name in secretenv.wanted(spec.labels).values()}
     needed |= {("config", each.config_name) for container in containers for each in container.configs}
     old = [
-        (kind, each.id)
+        (kind, each.id, each.spec["Name"])
         for kind in ("secret", "config")
         for each in client.get(f"/{kind}s", list[SpecView], filters={"label": [f"{STACK}={stack}", SOURCE]})
         if (kind, each.spec["Name"]) not in needed
     ]
     services = client.request("GET", "/services") if old else b""
-    for kind, identifier in old:
-        if identifier.encode() not in services:
+    for kind, identifier, name in old:
+        if identifier.encode() not in services and f'"{name}"'.encode() not in services:  # a variable has only the name
             with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it
                 client.request("DELETE", f"/{kind}s/{segment(identifier)}")
 

@@ -8,11 +8,13 @@ from typing import Final
 
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
+from api.wire import secretenv
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
 
 VERSION_DIGITS: Final = 12
 NAME_MAX: Final = 64
+AS_VARIABLE: Final = "env:"
 
 
 class Files:
@@ -28,12 +30,21 @@ class Files:
         secrets = [
             SecretReference(secret_name=self._name("secret", each), file=_target(each, "/run/secrets/"))
             for each in service.sections("secrets")
+            if not each.text("target").startswith(AS_VARIABLE)
         ]
         configs = [
             ConfigReference(config_name=self._name("config", each), file=_target(each, "/"))
             for each in service.sections("configs")
         ]
         return secrets, configs
+
+    def variables(self, service: Section) -> dict[str, str]:
+        """The labels for a service's secrets with `target: env:NAME`."""
+        labels: dict[str, str] = {}
+        for each in service.sections("secrets"):
+            if (target := each.text("target")).startswith(AS_VARIABLE):
+                labels[secretenv.PREFIX + target.removeprefix(AS_VARIABLE)] = self._name("secret", each)
+        return labels
 
     def of_path(self, kind: Kind, path: str, copy: Copy) -> str:
         """The name of a secret or config with the content of a project's file or directory."""

@@ -77,7 +77,7 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
     endpoint, port_labels = _endpoint(service)
     after = _dependencies(service, services)
     mode = _mode(service, awaited=any(_dependencies(other, services).get(name) for other in services.values()))
-    labels = run_labels | port_labels
+    labels = run_labels | port_labels | files.variables(service)
     if after:
         entries = (other.replace(".", "-") + ":completed" * completed for other, completed in after.items())
         labels[AFTER] = ",".join(entries)

@@ -16,7 +16,7 @@ from api.types.swarm import (
     ServiceMode,
     ServiceSpec,
 )
-from api.wire import runoptions
+from api.wire import runoptions, secretenv
 from cli.swarm.deploy.model import ONE_OFF, STACK
 
 NAME_MAX: Final = 63
@@ -68,10 +68,16 @@ def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: st
         placement=Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement,
         networks=[replace(attachment, aliases=[]) for attachment in task.networks],
     )
+    overridden = {secretenv.PREFIX + each.partition("=")[0] for each in overrides.env}
+    inherited = {
+        name: value
+        for name, value in service.labels.items()
+        if name.startswith((runoptions.PREFIX, secretenv.PREFIX)) and name not in overridden
+    }
     ending = f"-run-{suffix}"
     return ServiceSpec(
         name=service.name[: NAME_MAX - len(ending)] + ending,
-        labels=own | {name: value for name, value in service.labels.items() if name.startswith(runoptions.PREFIX)},
+        labels=own | inherited,
         task_template=task,
         mode=ServiceMode(replicated=ReplicatedService(replicas=1)),
     )

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from api import errors
 from api.server.routers.secret import view
 from api.types.dispatch import AssignmentsMessage
+from api.types.levels import need
 from api.types.objects import ManagerStatus, TaskState
 from api.types.secret import Dependency, DependencySpec, Kind, SecretBody
 from api.types.swarm import (
@@ -269,3 +270,16 @@ def test_parts_bring_each_once(sizes: list[int]) -> None:
     cut = list(parts(whole, 2000))
     assert joined(cut) == whole
     assert all(len(msgspec.msgpack.encode(part)) < 2000 + 3500 for part in cut)
+
+
+async def test_a_variable_from_a_secret_waits_for_older_managers() -> None:
+    status = ManagerStatus(raft_id=1, addr="10.0.0.1:2377")
+    store, writes, _ = await api(at(3, make.node("m2", role="manager", manager_status=status)))
+    await create(store)
+    spec = msgspec.structs.replace(using(secret_id=""), labels={"shoal.env.KEY": "key"})
+    with pytest.raises(errors.NotSupported, match=r"label shoal\.env\.KEY: manager host-m2 runs a release without it"):
+        await make.control_of(store, Leader()).create_service(spec, "")
+    await writes.create_service(ops.CreateService(spec=spec))
+    service = store.view().service_named("web")
+    assert service is not None
+    assert need(service.spec.task_template).level == 4, "so its tasks go to no older node"

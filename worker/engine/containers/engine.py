@@ -110,6 +110,7 @@ class Containers:
         populator = VolumePopulator(deps, rootfs)
         starter = Starter(deps, rootfs, log_shipper, populator)
         self.secret_mounts, self.starts = starter.secret_mounts, starter.starts
+        self.secret_env = starter.secret_env
         self.execs = Execs(deps)
         health = HealthChecks(deps, self.execs)
         self.health_checks, self.wait_for_health_change = health.checks, health.wait_for_change

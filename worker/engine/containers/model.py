@@ -99,6 +99,8 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     """In no list, count or event; see `CreateOptions`."""
     secret_paths: list[str] = msgspec.field(name="handed", default_factory=list)
     """Paths of secrets and configs, laid out at each start and kept nowhere (containers/rootfs/secrets.py)."""
+    secret_env: bool = False
+    """It has variables from secrets (containers/lifecycle/secretenv.py)."""
 
     @property
     def fleeting(self) -> bool:

@@ -214,6 +214,14 @@ def umount(target: Path, *, lazy: bool = True) -> bool:
     raise last_error("umount", target)
 
 
+def is_in_memory(path: Path) -> bool:
+    """Whether it is on a tmpfs or a ramfs. Raises OSError."""
+    buffer = ctypes.create_string_buffer(256)  # struct statfs; f_type comes first
+    if libc.statfs(os.fsencode(path), buffer) != 0:
+        raise last_error(f"statfs {path}")
+    return ctypes.c_uint32.from_buffer(buffer).value in (0x01021994, 0x858458F6)
+
+
 def mount_points() -> list[Path]:
     """The mount points of this mount namespace, in the order of mounting, without symbolic links. Includes binds within
     a file system, unseen by `Path.is_mount`, which compares devices."""

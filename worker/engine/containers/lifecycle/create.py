@@ -87,6 +87,7 @@ class Creator:
             path="",
             hidden=options.hidden,
             secret_paths=[check_destination(path) for path in options.secret_paths],
+            secret_env=options.secret_env,
         )
         await self._check_networks(record)
         check_command(config)

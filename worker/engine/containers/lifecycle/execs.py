@@ -22,7 +22,7 @@ from worker.engine.containers.config.config import as_list, check_console_size, 
 from worker.engine.containers.config.detach import parse_keys
 from worker.engine.containers.config.security import apparmor_profile, check_security
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.lifecycle import namespaces
+from worker.engine.containers.lifecycle import namespaces, secretenv
 from worker.engine.containers.lifecycle.execfiles import ExecRecord, ExecRecords
 from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_env
 from worker.engine.containers.lifecycle.start import exit_code_of
@@ -306,7 +306,8 @@ class Execs:
         record, body = item.container.record, item.body
         config, host_config = record.config, record.host_config
         identity = await self._identity(item.container, body.user or config.user)
-        env = [*merge_env(config.env or [], await namespaces.link_env(self._deps, record)), *(body.env or [])]
+        env = merge_env(config.env or [], await namespaces.link_env(self._deps, record))
+        env = [*env, *secretenv.of_run(self._deps.layout, record), *(body.env or [])]
         security = check_security(host_config.security_opt or [])
         profile = apparmor_profile(host_config, self._deps.host)
         if profile:

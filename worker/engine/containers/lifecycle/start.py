@@ -30,6 +30,7 @@ from worker.engine.containers.lifecycle import namespaces
 from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.oci import StartInputs, process_io, settings
 from worker.engine.containers.lifecycle.populate import VolumePopulator
+from worker.engine.containers.lifecycle.secretenv import SecretEnv
 from worker.engine.containers.lifecycle.sources import Source, check_propagation, examine, prepare_bind
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.inroot import (
@@ -65,6 +66,7 @@ class Starter:
         self._populator = populator
         self._log_shipper = log_shipper
         self._rootfs = rootfs
+        self.secret_env = SecretEnv(deps.layout)
         self.secret_mounts = SecretMounts(deps.layout, deps.disk, deps.remap_of)
         self.starts = DurationHistogram()
 
@@ -130,7 +132,7 @@ class Starter:
                     around = await self._look_up(record, image.layers, sources, placed)
                     around = replace(
                         around,
-                        private_env=container.private_env,
+                        private_env=[*container.private_env, *await self.secret_env.for_start(record)],
                         link_env=[line for each in linked for line in links.variables(record.name, each)],
                         secret_paths=await made_for_runtime.enter_async_context(self.secret_mounts.laid_out(record)),
                     )

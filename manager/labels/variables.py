@@ -1,0 +1,19 @@
+"""The secrets that the labels `shoal.env.*` name. Pure."""
+
+from __future__ import annotations
+
+from api.types.secret import Config, Secret
+from api.types.stacks import STACK_LABEL
+from api.types.swarm import ServiceSpec
+from api.wire import secretenv
+from manager.store.view import View
+
+
+def secrets_of(view: View, spec: ServiceSpec) -> dict[str, Secret | Config | None]:
+    """By variable; None for a missing one. A stack's own secret comes first."""
+    stack = spec.labels.get(STACK_LABEL)
+    return {
+        name: (view.dependency_named("secret", f"{stack}_{wanted}") if stack else None)
+        or view.dependency_named("secret", wanted)
+        for name, wanted in sorted(secretenv.wanted(spec.labels).items())
+    }

@@ -1,0 +1,37 @@
+"""A task keeps its variables from secrets while its node has no manager."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from lab import swarm as swarms
+from lab.lab import running
+from lab.wait import until
+from tests.e2e.conftest import RUN
+from tests.e2e.services import NS, Swarm, spec
+
+pytestmark = pytest.mark.timeout(300)
+
+
+def test_execs_and_health_checks_get_the_value_after_a_restart_without_a_manager() -> None:
+    with running(f"{RUN}-env", managers=1, workers=1, daemon_args=["--exec-root=/dev/shm/shoal"]) as lab:
+        swarms.form(lab)
+        swarm = Swarm(lab)
+        assert swarm.call("POST", "/secrets/create", {"Name": "key", "Data": "cGxhbnRlZC0zZjFh"}).status == 201
+        check = {"Test": ["CMD-SHELL", 'test -n "$KEY"'], "Interval": NS // 5, "Retries": 1}
+        task = {"Placement": {"Constraints": ["node.hostname==w1"]}}
+        swarm.create(spec("app", container={"Healthcheck": check}, task=task, Labels={"shoal.env.KEY": "key"}))
+        container = swarm.running("app")[0]["Status"]["ContainerStatus"]["ContainerID"]
+        lab.stop("m1")
+        lab.kill("w1")
+        lab.start("w1")
+        assert lab.docker("w1", "exec", container, "sh", "-c", "echo $KEY").strip() == "planted-3f1a"
+        checks = until(
+            lambda: json.loads(lab.docker("w1", "inspect", container))[0]["State"]["Health"]["Log"] or None,
+            timeout_s=60,
+            what="a health check of the new daemon",
+        )
+        assert {each["ExitCode"] for each in checks} == {0}
+        assert lab.run("w1", "grep", "-rl", "--devices=skip", "planted-3f1a", "/var/lib/shoal").stdout == ""
