@@ -46,3 +46,9 @@ def test_the_end_of_input_is_reported_and_output_goes_on(host: SshHost) -> None:
     assert (done.returncode, done.stdout.split()) == (7, expected), done.stderr
     back = host.docker("exec", "-i", container, "cat", data=data)
     assert back.stdout == data
+
+
+def test_a_reader_connects_by_the_path_of_its_socket(host: SshHost) -> None:
+    path = str(host.api.path.parent / "run/reader/shoal.sock")
+    assert b"busybox" in host.docker("images", path=path).stdout
+    assert b"the reader role does not allow" in host.docker("volume", "create", "data", path=path).stderr
