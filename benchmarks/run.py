@@ -75,6 +75,9 @@ def main() -> int:
     volumes.add_argument("--size", type=int, default=2000, help="megabytes of the database (default 2000; 0: none)")
     volumes.add_argument("--files", type=int, default=1_000_000, help="of another volume (default 1,000,000; 0: none)")
     volumes.add_argument("--turns", type=int, default=3, help="of each figure (default 3)")
+    idle = commands.add_parser("idle", help="CPU time of the daemons of a swarm whose tasks do nothing")
+    idle.add_argument("--services", type=int, default=50, help="each has a task on both nodes (default 50)")
+    idle.add_argument("--seconds", type=float, default=180, help="how long to measure (default 180)")
     store = commands.add_parser("store", help="snapshot and restore of a full store, memory of an object")
     store.add_argument("--objects", type=int, default=100_000)
     growth = commands.add_parser("growth", help="cost per service, task and health check at 1x, 3x and 10x the size")
@@ -96,6 +99,7 @@ def main() -> int:
     from benchmarks import failover as failover_benchmark
     from benchmarks import growth as growth_benchmark
     from benchmarks import https as https_benchmark
+    from benchmarks import idle as idle_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
@@ -111,6 +115,8 @@ def main() -> int:
     try:
         if arguments.what == "commits":
             commits_benchmark.run(seconds=arguments.seconds, idle_s=arguments.idle)
+        elif arguments.what == "idle":
+            idle_benchmark.run(services=arguments.services, seconds=arguments.seconds)
         elif arguments.what == "builds":
             builds_benchmark.run(turns=arguments.turns, size_mb=arguments.size)
         elif arguments.what == "registry":

@@ -42,6 +42,7 @@ GROUPS: Final = {
         "rollback": Command("return a whole stack to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
         "logs": Command("print the logs of a stack or service, from all nodes", "swarm.logs:main"),
+        "timeline": Command("list past events, failed tasks and problems", "swarm.timeline:main"),
         "exec": Command("run a command in a running task, on any node", "swarm.execute:main"),
         "forward": Command("forward a local port to a task", "swarm.forward:main"),
         "run": Command("run a one-off command with a service's settings", "swarm.oneoff.command:main"),

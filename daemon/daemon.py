@@ -63,6 +63,8 @@ from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
 from daemon.history.logs import SwarmLogSearch
+from daemon.history.service import SwarmHistory
+from daemon.history.store import HistoryStore
 from daemon.hostchecks.loop import HostChecks
 from daemon.listeners import forget_sockets, listen, listen_for_readers, listen_swarm_wide, open_sockets, unix_path
 from daemon.networks import Networks
@@ -113,6 +115,8 @@ class Daemon:
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
         access_logs = AccessLogs(self._engine.networks.access_log)
         log_search = SwarmLogSearch(LogSearcher(self._engine.task_logs.root, self._engine.containers.log_files))
+        self._history = HistoryStore(config.data_root, clock)
+        swarm_history = SwarmHistory(self._engine, self._history, clock)
         self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
         tasks = task_engine(
             self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
@@ -130,6 +134,7 @@ class Daemon:
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
+                (swarm_history.run, "history", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
                 (host_checks.run, "host-checks", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
@@ -176,7 +181,7 @@ class Daemon:
             *task.routes(self._swarm),
             *task_container.routes(self._swarm),
             *service_logs.routes(self._swarm),
-            *history.routes(self._swarm, log_search),
+            *history.routes(self._swarm, log_search, swarm_history),
             *audit.routes(self._audit.read),
             *ui.routes(self._ui),
         ]
@@ -205,6 +210,8 @@ class Daemon:
             stack.push_async_callback(self._self_test.close)
             await self._volumes.start_up()
             stack.push_async_callback(self._volumes.close)
+            stack.push_async_callback(self._history.close)
+            self._engine.events.restore(await self._history.events())
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             self._audit.start()
@@ -231,6 +238,7 @@ class Daemon:
     async def _after_leaving(self) -> None:
         await remove_task_containers(self._engine)
         await self._engine.task_logs.clear()
+        await self._history.clear()
         self._volumes.clean_up(in_swarm=False)
 
     async def _report_metrics(self, stack: contextlib.AsyncExitStack) -> None:

@@ -23,12 +23,12 @@ Emit = Callable[[str, str, str, Mapping[str, str]], None]
 async def emit_changes(store: Store, emit: Emit) -> None:
     """Emit the changes from now on, until cancelled; also missed changes, found in a snapshot."""
     async with store.watch(KINDS) as watch:
-        known = _objects(store.view())
+        known = objects_of(store.view())
         while True:
             batch = await watch.next()
             changes: Iterable[Change] = batch.changes
             if batch.rescan:
-                changes = missed(known, _objects(store.view()), store.view().index)
+                changes = missed(known, objects_of(store.view()), store.view().index)
             for change in changes:
                 if change.new is None:
                     known.pop((change.table, change.id), None)
@@ -72,7 +72,7 @@ async def emit_reachability(silences: AsyncIterator[Silent], store: Store, emit:
         before = now
 
 
-def _objects(view: View) -> dict[tuple[str, str], Any]:
+def objects_of(view: View) -> dict[tuple[str, str], Any]:
     """All objects with events, by table and id."""
     tables: dict[str, Sequence[Any]] = {
         "services": view.all(Service),

@@ -58,6 +58,16 @@ class ServiceSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defa
     """Reserved by each task; likewise the memory."""
     memory_bytes: int = 0
     ports: list[PortSummary] = []
+    urls: list[str] = []
+    """Of its HTTP routes."""
+    canary_tasks: list[str] | None = None
+    """While a canary waits for its promotion: the IDs of its tasks."""
+    scheduled: bool = False
+    run_state: str = ""
+    """Of the current or last run of a job, a scheduled service, or a service whose tasks are not restarted after they
+    have finished: `running`, `completed` or `failed`; `none` before the first. Empty for all other services."""
+    run_completed: int = 0
+    """The tasks of that run which have finished."""
 
 
 class TaskSummary(msgspec.Struct, array_like=True):

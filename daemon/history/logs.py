@@ -62,17 +62,21 @@ class SwarmLogSearch:
         finally:
             self._member = None
 
-    def search(self, search: LogSearch) -> AsyncGenerator[LogSearchMessage, None]:
-        """Nodes are read as fast as the caller reads. Needs no leader. Raises Unavailable."""
-        return self._merged(nodes_of(self._member), search)
+    def search(self, search: LogSearch, node: str = "") -> AsyncGenerator[LogSearchMessage, None]:
+        """Nodes are read as fast as the caller reads. Needs no leader. `node`: the ID of the only one to ask.
+        Raises Unavailable."""
+        nodes = nodes_of(self._member)
+        return self._merged(nodes, [each for each in nodes.view.all(Node) if node in ("", each.id)], search)
 
-    async def _merged(self, nodes: Nodes, search: LogSearch) -> AsyncGenerator[LogSearchMessage, None]:
+    async def _merged(
+        self, nodes: Nodes, asked: list[Node], search: LogSearch
+    ) -> AsyncGenerator[LogSearchMessage, None]:
         queue = asyncio.Queue[LogSearchMessage | None](QUEUED_MAX)
 
         async def ask_all() -> None:
             try:
                 async with asyncio.TaskGroup() as group:
-                    for node in nodes.view.all(Node):
+                    for node in asked:
                         group.create_task(self._ask(nodes, node, search, queue), name="log-search/node")
             except Exception:
                 await queue.put(None)

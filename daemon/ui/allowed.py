@@ -23,13 +23,14 @@ _READS = (
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
-    "swarm/status",
+    "swarm/(status|timeline|rates|logs/search)",
     f"swarm/stacks/{_REF}/revisions",
     "secrets",
     "configs",
 )
 _CHANGES = (
-    f"services/{_REF}/update",
+    f"services/{_REF}/(update|promote)",
+    "swarm/volumes/(backup|snapshots|move)",
     f"nodes/{_REF}/update",
     f"containers/{_REF}/(start|stop|restart)",
     "(containers|images|volumes|networks|build)/prune",

@@ -1,13 +1,14 @@
 """The event stream of the web UI: changes of the swarm, events of the engine, and whether the daemon answers.
 
-Each line is a JSON object. Lines of `GET /swarm/picture` are passed on unchanged. An event becomes `{"Event": …}`.
-`{"Alone": …}` says why there is no overview of a swarm: the host is in no swarm, or is no manager. `{"Lost": …}` says
-that the daemon does not answer.
+Each line is a JSON object. Lines of `GET /swarm/picture` are passed on unchanged. An event becomes `{"Event": …}`,
+and `{"Past": […]}` has this host's earlier events. `{"Alone": …}` says why there is no overview of a swarm: the host is
+in no swarm, or is no manager. `{"Lost": …}` says that the daemon does not answer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 import urllib.parse
 from collections.abc import AsyncIterator, Awaitable, Callable
 
@@ -15,17 +16,18 @@ import msgspec
 
 from api.client.aio import AsyncClient, pieces
 from api.errors import Unavailable
+from api.types.container import TASK_ID_LABEL
 
 AGAIN_S = 1.0
 """Pause between two attempts to reach the daemon."""
+PAST_MAX = 200
 EVENTS = {
     "type": ["container", "image", "volume", "network", "service", "node", "secret", "config", "daemon"],
     # Left out: exec events, because health checks run commands all the time, and network events, because every start
-    # has them.
+    # has them, as it has mounts.
     "event": [
         "create", "start", "die", "oom", "kill", "stop", "restart", "pause", "unpause", "destroy", "rename", "update",
-        "health_status", "pull", "push", "tag", "untag", "delete", "remove", "import", "load", "prune", "mount",
-        "unmount", "reload",
+        "health_status", "pull", "push", "tag", "untag", "delete", "remove", "import", "load", "prune", "reload",
     ],
 }  # fmt: skip
 
@@ -43,6 +45,7 @@ async def feed(api: AsyncClient, send: Send) -> None:
     async with asyncio.TaskGroup() as group:
         group.create_task(_overview(api, send_whole))
         group.create_task(_events(api, send_whole))
+        group.create_task(_past_events(api, send_whole))
 
 
 async def _overview(api: AsyncClient, send: Send) -> None:
@@ -75,6 +78,19 @@ async def _events(api: AsyncClient, send: Send) -> None:
         except Unavailable:
             pass  # `_picture` reports the lost connection
         await asyncio.sleep(AGAIN_S)
+
+
+async def _past_events(api: AsyncClient, send: Send) -> None:
+    """Without those of tasks and of the swarm: the timeline has them."""
+    filters = msgspec.json.encode(EVENTS | {"scope": ["local"]}).decode()
+    query = urllib.parse.urlencode({"filters": filters, "since": 1, "until": f"{time.time():.6f}"})
+    try:
+        async with api.request("GET", "events", query=query) as response:
+            body = b"".join([piece async for piece in pieces(response)]) if response.status == 200 else b""
+    except Unavailable:
+        return
+    if lines := [line for line in body.splitlines() if TASK_ID_LABEL.encode() not in line]:
+        await send(b'{"Past":[%b]}\n' % b",".join(lines[-PAST_MAX:]))
 
 
 def _line(name: str, text: str) -> bytes:

@@ -7,8 +7,14 @@ from collections.abc import Iterable
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary
 from api.types.usage import NodeUsage
+from api.wire import httplabels
 from base.clock import NS
 from manager.controlapi.pendingreasons import waiting
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.httpproxy.report import urls
+from manager.httpproxy.routes import config_of
+from manager.labels import canary
 from manager.orchestrator.progress import progress
 from manager.spec.reservations import reservations_of
 from manager.store.memory import Change
@@ -38,10 +44,45 @@ def changed(view: View, changes: Iterable[Change]) -> OverviewMessage:
 
 
 def updating(view: View, service_ids: Iterable[str]) -> OverviewMessage:
-    """The progress of these services' updates; nothing for services without an update."""
+    """The progress of these services' updates, canaries and runs; nothing for other services."""
     services = [service for each in service_ids if (service := view.get(Service, each)) is not None]
-    summaries = [service_summary(view, service) for service in services if service.update_status is not None]
-    return OverviewMessage(services=[summary for summary in summaries if summary.update_of])
+    summaries = [service_summary(view, service) for service in services if service.update_status or _finishes(service)]
+    return OverviewMessage(services=[summary for summary in summaries if _follows_tasks(summary)])
+
+
+def _follows_tasks(summary: ServiceSummary) -> bool:
+    return bool(summary.update_of or summary.run_state) or summary.canary_tasks is not None
+
+
+def _finishes(service: Service) -> bool:
+    policy = service.spec.task_template.restart_policy
+    once = policy is not None and policy.condition in ("none", "on-failure")
+    return once or service.spec.mode.is_job or cron.is_labelled(service.spec.labels)
+
+
+def _run(view: View, service: Service) -> tuple[str, int]:
+    """`ServiceSummary.run_state` and `run_completed`."""
+    if not _finishes(service):
+        return "", 0
+    tasks = view.tasks_of_service(service.id)
+    if service.job is not None:
+        tasks = [task for task in tasks if task.job_iteration == service.job.iteration]
+    elif service.schedule is not None:
+        tasks = [task for task in tasks if runs.belongs(task, service)]
+    newest = {task.slot or task.node_id: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
+    states = [task.status.state for task in newest.values()]
+    completed = states.count(TaskState.COMPLETE)
+    if not all(state.terminal for state in states):
+        return "running", completed
+    if TaskState.FAILED in states or TaskState.REJECTED in states:
+        return "failed", completed
+    return "completed" if completed else "none", completed
+
+
+def _canary_tasks(view: View, service: Service) -> list[str] | None:
+    if canary.promoted_spec(service) is None:
+        return None
+    return [task.id for task in view.tasks_of_service(service.id) if task.wanted and canary.has_template(task, service)]
 
 
 def _was_shown(change: Change) -> bool:
@@ -77,7 +118,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
     spec, mode, status = service.spec, service.spec.mode, service.update_status
     now = progress(service, view.tasks_of_service(service.id)) if status is not None else None
     wanted = reservations_of(spec.task_template)
-    replicas = 0
+    replicas, (run_state, run_completed) = 0, _run(view, service)
     if mode.replicated_job is not None:
         replicas = mode.replicated_job.max_concurrent or 1
     elif mode.replicated is not None:
@@ -100,6 +141,11 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
             for port in (service.endpoint.ports if service.endpoint is not None else ())
             if port.published_port
         ],
+        urls=[url for route in httplabels.routes(spec.labels) for url in urls(config_of(view), route)],
+        canary_tasks=_canary_tasks(view, service),
+        scheduled=cron.is_labelled(spec.labels),
+        run_state=run_state,
+        run_completed=run_completed,
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
-from api.types import accesslog, audit, imagetransfer, logsearch, peers, remotecontainers, volumepeers
+from api.types import accesslog, audit, history, imagetransfer, logsearch, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -74,6 +74,8 @@ FILES_AND_MESSAGES = {
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,
+    "history page": history.HistoryPage,
+    "history query": history.HistoryQuery,
     "image blob status": imagetransfer.BlobStatus,
     "image description": imagetransfer.ImageDescription,
     "image request": imagetransfer.ImageRequest,

@@ -22,6 +22,7 @@ from worker.tasklogs.retention import KeptLog, Limits, shortfall, surplus
 
 log = logging.getLogger(__name__)
 
+SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 PERIOD_S: Final = 30.0
 PAUSE_S: Final = 1.0
 """Logs that arrive within this time share a round."""
@@ -43,7 +44,7 @@ def logged_task(record: ContainerRecord) -> LoggedTask | None:
         container_id=record.id,
         task_id=task_id,
         name=f"{service}.{slot}" if slot.isdecimal() else service,
-        service_id=labels.get("com.docker.swarm.service.id", ""),
+        service_id=labels.get(SERVICE_ID_LABEL, ""),
         service=service,
         stack=labels.get(STACK_LABEL, ""),
         ended_ns=record.finished_ns,

@@ -10,12 +10,13 @@ from api.types.logsearch import LoggedTask
 from api.types.usage import TIGHT_BYTES, TIGHT_SHARE
 from base.clock import NS
 
+HOUR_NS: Final = 3600 * NS
 LOGS_MAX: Final = 10_000
 """A fast crash loop would otherwise use up inodes, and slow every search."""
 
 
 class Limits(NamedTuple):
-    max_age_ns: int = 168 * 3600 * NS
+    max_age_ns: int = 168 * HOUR_NS
     max_bytes: int = 2**30
 
     @property
@@ -37,7 +38,7 @@ def shortfall(free_bytes: int, disk_bytes: int) -> int:
 
 def surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_bytes: int = 0) -> list[KeptLog]:
     """Logs beyond the age limit; then those of the service that takes the most, so that one service cannot displace
-    the others. A service loses its oldest log first, and its first failure last."""
+    the others. A service loses its oldest log first, and the first failure of each hour last."""
     logs = sorted(logs, key=lambda each: each.task.ended_ns or each.kept_ns)
     deleted = [each for each in logs if now_ns - each.kept_ns >= limits.max_age_ns]
     rest = [each for each in logs if now_ns - each.kept_ns < limits.max_age_ns]
@@ -56,8 +57,9 @@ def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[Kep
     for at, each in enumerate(logs):
         queues.setdefault(each.task.service, []).append(at)
     for queue in queues.values():
-        first_failure = next((at for at in queue if logs[at].task.failed), None)
-        queue.sort(key=lambda at: (at != first_failure, -at))
+        failures = (at for at in reversed(queue) if logs[at].task.failed)
+        firsts = set({logs[at].task.ended_ns // HOUR_NS: at for at in failures}.values())
+        queue[:] = [*sorted(firsts), *(at for at in reversed(queue) if at not in firsts)]
     largest = [(-sum(costs[at] for at in queue), queue[-1], service) for service, queue in queues.items()]
     heapq.heapify(largest)
     gone = set()

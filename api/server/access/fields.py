@@ -112,6 +112,13 @@ FIELDS: Final[dict[str, Fields]] = {
     "genericresource.DiscreteResource": Fields("Kind Value"),
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
     "genericresource.NamedResource": Fields("Kind Value"),
+    "history.MissingNode": Fields("Node", Reason=message),
+    "history.Rates": Fields("Start StepSeconds CPUs MemoryBytes RequestsPerSecond ErrorsPerSecond Missing"),
+    "history.ServiceHistory": Fields("ID Name Removed LastEntry Failures Exits FirstFailure LastFailure"),
+    "history.Timeline": Fields("Entries More Services Missing"),
+    "history.TimelineEntryView": Fields(
+        "Time Kind Type ID Name Action Severity TaskID NodeID ExitCode Ongoing Ended", Text=message, Reason=message
+    ),
     "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=message),
     "wireguard.WireGuardStatus": Fields("State Subnet Port Relay Nodes"),
     "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State Error"),

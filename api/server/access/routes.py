@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from api.types.container import ContainerInspect, ContainerSummary
 from api.types.event import EventMessage
+from api.types.history import Rates, Timeline
 from api.types.httpproxy import HttpReport
 from api.types.image import ImageInspect, ImageSummary
 from api.types.network import Network
@@ -68,8 +69,10 @@ READERS: Final[dict[str, Readable]] = {
     "GET /swarm/http/logs": Unfiltered(),
     "GET /swarm/logs": Unfiltered(),
     "GET /swarm/logs/search": Unfiltered(searches=True),
+    "GET /swarm/rates": Json(Rates),
     "GET /swarm/stacks/{name}/revisions": Json(StackHistory),
     "GET /swarm/status": Json(list[ServiceReport]),
+    "GET /swarm/timeline": Json(Timeline),
     "GET /swarm/troubles": Json(list[Problem]),
     "GET /swarm/volumes": Json(SwarmVolumes),
     "GET /swarm/volumes/transfers/{id}": Json(TransferView),

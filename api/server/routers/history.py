@@ -12,28 +12,73 @@ from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.backends import ClusterBackend
-from api.server.http import Route, flag, integer, text
+from api.server.http import Route, flag, integer, reply, text
 from api.server.queries import moment
 from api.server.streams import send_all
+from api.types.history import ENTRIES_MAX, KINDS, Rates, Timeline, TimelineQuery
 from api.types.logsearch import LogSearch, LogSearchMessage
 
 PATTERN_MAX: Final = 1000
 
 
 class LogSearchBackend(Protocol):
-    def search(self, search: LogSearch) -> AsyncGenerator[LogSearchMessage, None]: ...
+    def search(self, search: LogSearch, node: str) -> AsyncGenerator[LogSearchMessage, None]: ...
 
 
-def routes(backend: ClusterBackend, logs: LogSearchBackend) -> list[Route]:
+class HistoryBackend(Protocol):
+    async def timeline(self, query: TimelineQuery) -> Timeline: ...
+
+    async def rates(self, *, service: str, node: str, since_ns: int) -> Rates: ...
+
+
+def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBackend) -> list[Route]:
     """The routes of this area."""
 
     async def search_logs(request: web.Request) -> web.StreamResponse:
         backend.control()
-        async with aclosing(logs.search(_search(request))) as messages:
+        async with aclosing(logs.search(_search(request), text(request, "node"))) as messages:
             lines = (msgspec.json.encode(each) + b"\n" async for each in messages)
             return await send_all(request, lines, "application/x-ndjson")
 
-    return [Route("GET", "/swarm/logs/search", search_logs)]
+    async def timeline(request: web.Request) -> web.StreamResponse:
+        backend.control()
+        return reply(request, await history.timeline(_timeline_query(request)))
+
+    async def rates(request: web.Request) -> web.StreamResponse:
+        backend.control()
+        service, node = _name(request, "service"), _name(request, "node")
+        if not service and not node:
+            raise InvalidArgument("one of service and node is required")
+        return reply(request, await history.rates(service=service, node=node, since_ns=_time(request, "since")))
+
+    return [
+        Route("GET", "/swarm/logs/search", search_logs),
+        Route("GET", "/swarm/rates", rates),
+        Route("GET", "/swarm/timeline", timeline),
+    ]
+
+
+def _timeline_query(request: web.Request) -> TimelineQuery:
+    kinds, limit = [kind for kind in text(request, "kind").split(",") if kind], integer(request, "limit", 100)
+    if not set(kinds) <= set(KINDS):
+        raise InvalidArgument(f"invalid value for kind: expected some of {', '.join(KINDS)}")
+    if limit is None or not 0 <= limit <= ENTRIES_MAX:
+        raise InvalidArgument(f"invalid value for limit: expected a number from 0 to {ENTRIES_MAX}")
+    return TimelineQuery(
+        service=_name(request, "service"),
+        node_id=_name(request, "node"),
+        task_id=_name(request, "task"),
+        kinds=kinds,
+        since_ns=_time(request, "since"),
+        until_ns=_time(request, "until"),
+        limit=limit,
+    )
+
+
+def _name(request: web.Request, parameter: str) -> str:
+    if not (value := text(request, parameter)).isprintable():
+        raise InvalidArgument(f"invalid value for {parameter}: it has characters that no name has")
+    return value
 
 
 def _search(request: web.Request) -> LogSearch:
@@ -41,11 +86,11 @@ def _search(request: web.Request) -> LogSearch:
     if tail is not None and not 0 <= tail < 2**63:
         raise InvalidArgument("invalid value for tail: expected all, or a number from 0")
     search = LogSearch(
-        services=[name for name in text(request, "services").split(",") if name],
-        stack=text(request, "stack"),
-        task_id=text(request, "task"),
+        services=[name for name in _name(request, "services").split(",") if name],
+        stack=_name(request, "stack"),
+        task_id=_name(request, "task"),
         removed_only=flag(request, "removed"),
-        since_ns=_since(request),
+        since_ns=_time(request, "since"),
         tail=tail,
         pattern=_pattern(text(request, "grep")),
     )
@@ -54,7 +99,7 @@ def _search(request: web.Request) -> LogSearch:
     return search
 
 
-def _since(request: web.Request, name: str = "since") -> int:
+def _time(request: web.Request, name: str) -> int:
     return min(max(moment(request, name), 0), 2**63 - 1)
 
 

@@ -70,11 +70,11 @@ export function say(text) {
 export function table(caption, heads, rows, { empty = "None." } = {}) {
   if (!rows.length) return el("p.quiet", null, empty);
   return el("div.scroll", { tabindex: 0, role: "region", "aria-label": caption },
-    el("table", null,
+    el(heads.length > 3 ? "table.wide" : "table", null,
       el("caption.hidden", null, caption),
       el("thead", null, el("tr", null, heads.map((head) => el("th", { scope: "col" }, head)))),
-      el("tbody", null, rows.map((cells) => el("tr", { "data-key": cells[0].getAttribute?.("href") }, cells.map((cell) =>
-        cell instanceof HTMLTableCellElement ? cell : el("td", null, cell)))))));
+      el("tbody", null, rows.map((cells) => el("tr", { "data-key": cells[0].getAttribute?.("href") }, cells.map((cell, at) =>
+        cell instanceof HTMLTableCellElement ? cell : el("td", { "data-label": heads[at] }, cell === "" ? null : cell)))))));
 }
 
 /** How much of something there is; `part` of 1. */
@@ -96,7 +96,7 @@ export function facts(pairs) {
 
 export function bytes(count) {
   if (!count) return "0 B";
-  const power = Math.min(Math.floor(Math.log(count) / Math.log(1000)), 4);
+  const power = Math.max(0, Math.min(Math.floor(Math.log(count) / Math.log(1000)), 4));
   const value = count / 1000 ** power;
   return `${value < 10 && power ? value.toFixed(1) : Math.round(value)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
@@ -109,7 +109,7 @@ export function duration(span) {
 }
 
 /** As `ago`, in a sentence. */
-export const before = (seconds) => (ago(seconds) === "now" ? "now" : `${ago(seconds)} ago`);
+export const before = (seconds) => (ago(seconds) === "now" ? "just now" : `${ago(seconds)} ago`);
 
 export function ago(seconds, now = Date.now() / 1000) {
   const passed = Math.max(0, Math.round(now - seconds));
@@ -124,6 +124,14 @@ export function moment(seconds) {
   const date = new Date(seconds * 1000);
   const today = date.toDateString() === new Date().toDateString();
   return today ? date.toLocaleTimeString("en-GB") : date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year: "numeric" });
+}
+
+export const seconds = (time) => Date.parse(time) / 1000;
+
+/** The day and the time, in the browser's time zone. */
+export function dateTime(time) {
+  const date = new Date(time * 1000);
+  return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${date.toLocaleTimeString("en-GB")}`;
 }
 
 const numbers = new Intl.NumberFormat("en");

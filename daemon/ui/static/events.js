@@ -1,6 +1,6 @@
 // What has happened, the newest first. Only what is new is added, so that it alone is read out.
 
-import { el } from "./dom.js";
+import { dateTime, el } from "./dom.js";
 
 const SHOWN = 60;
 
@@ -8,13 +8,18 @@ export class Events {
   constructor(model) {
     this.model = model;
     this.latest = null;
+    this.pasts = 0;
     this.list = el("ol.events", { "aria-live": "polite", "aria-relevant": "additions" });
-    this.none = el("p.quiet", null, "No events since you opened this page.");
+    this.none = el("p.quiet", null, "No events yet.");
     this.element = el("div", null, this.none, this.list);
   }
 
   update() {
     const { events } = this.model;
+    if (this.pasts !== this.model.pasts) {
+      [this.pasts, this.latest] = [this.model.pasts, null];
+      this.list.replaceChildren();
+    }
     const seen = events.indexOf(this.latest);
     const fresh = events.slice(0, seen < 0 ? SHOWN : seen);
     this.list.prepend(...fresh.map(line));
@@ -26,6 +31,7 @@ export class Events {
 
 function line({ tone, text, href, time }) {
   const date = new Date(time * 1000);
-  return el(tone ? `li.${tone}` : "li", null, el("time", { datetime: date.toISOString() }, date.toLocaleTimeString("en-GB")),
+  const today = date.toDateString() === new Date().toDateString();
+  return el(tone ? `li.${tone}` : "li", null, el("time", { datetime: date.toISOString() }, today ? date.toLocaleTimeString("en-GB") : dateTime(time).slice(0, -3)),
     href ? el("a", { href }, text) : el("span", null, text));
 }

@@ -53,9 +53,42 @@ export function field(name, input, verb, work) {
 export function spot(place, load) {
   load().catch((error) => {
     if (error.name === "AbortError") return;
-    place.querySelector(".problem")?.remove();
+    place.querySelector("p.problem")?.remove();
     place.append(el("p.problem.bad", { role: "alert" }, error.message));
   });
+}
+
+/** Load into `place` now, and again after each pause while the page is visible. `load` gets a signal that ends it. */
+export function polled(place, pause, load) {
+  let [stop, timer, closed] = [null, 0, false];
+  function now() {
+    if (closed) return;
+    stop?.abort();
+    clearTimeout(timer);
+    const { signal } = stop = new AbortController();
+    spot(place, async () => {
+      try {
+        await load(signal);
+      } finally {
+        if (!signal.aborted) later();
+      }
+    });
+  }
+  function later() {
+    timer = setTimeout(() => (document.hidden ? later() : now()), document.hidden ? 500 : pause);
+  }
+  queueMicrotask(now);
+  return { now, close() {
+    closed = true;
+    stop?.abort();
+    clearTimeout(timer);
+  } };
+}
+
+/** Labels from lines of `name=value`. */
+export function labelsOf(text) {
+  const pairs = text.split("\n").map((line) => line.trim()).filter(Boolean).map((line) => line.split(/=(.*)/s));
+  return Object.fromEntries(pairs.map(([name, value]) => [name.trim(), value ?? ""]));
 }
 
 /** Ask before something is lost. */
@@ -71,9 +104,9 @@ export function sure(title, lines, verb) {
   });
 }
 
-/** A button that removes an object after a question. `then` follows. */
+/** A button that removes an object after a question. `then` follows. Its key keeps `fill` from reusing it for another object. */
 export function removing(name, path, then, { words = "This cannot be undone.", values = {}, text = "Remove…" } = {}) {
-  const button = el("button", { type: "button", "aria-label": `Remove ${name}…`, click: () => doing(button, async () => {
+  const button = el("button", { type: "button", "data-key": path, "aria-label": `Remove ${name}…`, click: () => doing(button, async () => {
     if (!await sure(`Remove ${name}`, [el("p", null, words)], "Remove")) return;
     await remove(path, values);
     await then();

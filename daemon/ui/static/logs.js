@@ -1,7 +1,7 @@
 // The output of a container, a task or a service, as it comes.
 
-import { pieces } from "./api.js";
-import { el } from "./dom.js";
+import { objects, pieces } from "./api.js";
+import { dateTime, el, seconds } from "./dom.js";
 
 const LINES_MAX = 2000;
 const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
@@ -41,30 +41,28 @@ export function parts(line, whose = null) {
   return { time, who: whose(space < 0 ? rest : rest.slice(0, space)), words: space < 0 ? "" : rest.slice(space + 1) };
 }
 
-/** `framed`: the container has no terminal. `whose`: words for the details before each line, where a service tells them. */
-export function logs(path, { framed = true, whose = null } = {}) {
+/** A pane with a search field and a button to download. */
+function logPane(name) {
   const pane = el("pre.log", { role: "log", tabindex: 0, "aria-label": "Log", "aria-live": "off" });
   const search = el("input", { type: "search", placeholder: "Search", "aria-label": "Search the log", input: () => {
     for (const line of pane.children) line.hidden = !isWanted(line);
   } });
   const save = el("button", { type: "button", click: () => {
     const text = [...pane.children].filter((line) => !line.hidden).map((line) => line.dataset.text ?? "").join("\n");
-    const link = el("a", { href: URL.createObjectURL(new Blob([text, "\n"], { type: "text/plain" })), download: `${path.split("/")[1].slice(0, 12)}.log` });
+    const link = el("a", { href: URL.createObjectURL(new Blob([text, "\n"], { type: "text/plain" })), download: `${name.slice(0, 12)}.log` });
     link.click();
     URL.revokeObjectURL(link.href);
   } }, "Download");
   const stop = new AbortController();
-  const decoder = new TextDecoder();
   const isWanted = (line) => line.textContent.toLowerCase().includes(search.value.trim().toLowerCase());
 
-  function add(text, stream) {
+  /** `clock`: how a line's time is shown. */
+  function add(lines, clock = (time) => new Date(time).toLocaleTimeString("en-GB")) {
     const atEnd = pane.scrollHeight - pane.scrollTop - pane.clientHeight < 40;
-    for (const line of text.replace(/\r?\n$/, "").split("\n")) {
-      const { time, who, words } = parts(line, whose);
+    for (const { time, who, words, stderr } of lines) {
       const clean = words.replace(ESCAPES, "");
-      const made = el(stream === 2 ? "div.err" : "div", { "data-time": time, "data-text": [time, who, clean].filter(Boolean).join(" ") },
-        time && el("time", { title: new Date(time).toLocaleString("en-GB") }, new Date(time).toLocaleTimeString("en-GB")),
-        who && el("span.who", null, who), clean || " ");
+      const made = el(stderr ? "div.err" : "div", { "data-time": time, "data-text": [time, who, clean].filter(Boolean).join(" ") },
+        time && el("time", { title: new Date(time).toLocaleString("en-GB") }, clock(time)), who && el("span.who", null, who), clean || " ");
       made.hidden = !isWanted(made);
       let before = null; // lines of several tasks come task by task
       for (let other = pane.lastChild; time && other?.dataset.time > time; other = other.previousSibling) before = other;
@@ -74,15 +72,54 @@ export function logs(path, { framed = true, whose = null } = {}) {
     if (atEnd) pane.scrollTop = pane.scrollHeight;
   }
 
-  async function follow() {
-    const frames = new Frames();
-    const query = { follow: 1, stdout: 1, stderr: 1, tail: 200, timestamps: 1, ...(whose ? { details: 1 } : {}) };
-    for await (const piece of pieces(`/api/${path}`, query, stop.signal)) {
-      if (framed) for (const [stream, data] of frames.take(piece)) add(decoder.decode(data), stream);
-      else add(decoder.decode(piece, { stream: true }), 1);
-    }
-    pane.append(el("div.quiet", null, "The log has ended."));
+  const note = (text, kind = "quiet") => pane.append(el(`div.${kind}`, null, text));
+  const run = (work) => work.catch((error) => error.name !== "AbortError" && note(error.message, "err"));
+  return { add, note, run, signal: stop.signal, element: el("div", null, el("div.row", null, search, save), pane), close: () => stop.abort() };
+}
+
+async function follow(pane, path, { framed = true, whose = null } = {}) {
+  const [frames, decoder] = [new Frames(), new TextDecoder()];
+  const add = (text, stream) => pane.add(text.replace(/\r?\n$/, "").split("\n").map((line) => ({ ...parts(line, whose), stderr: stream === 2 })));
+  const query = { follow: 1, stdout: 1, stderr: 1, tail: 200, timestamps: 1, ...(whose ? { details: 1 } : {}) };
+  for await (const piece of pieces(`/api/${path}`, query, pane.signal)) {
+    if (framed) for (const [stream, data] of frames.take(piece)) add(decoder.decode(data), stream);
+    else add(decoder.decode(piece, { stream: true }), 1);
   }
-  follow().catch((error) => error.name !== "AbortError" && pane.append(el("div.err", null, error.message)));
-  return { element: el("div", null, el("div.row", null, search, save), pane), close: () => stop.abort() };
+  pane.note("The log has ended.");
+}
+
+/** `framed`: the container has no terminal. `whose`: words for the details before each line, where a service tells them. */
+export function logs(path, options) {
+  const pane = logPane(path.split("/")[1]);
+  pane.run(follow(pane, path, options));
+  return pane;
+}
+
+/** A time in RFC 3339 with all digits of its fraction, so that it sorts as text. */
+const sortable = (time) => time.replace(/(?:\.(\d*))?Z$/, (_, fraction = "") => `.${fraction.padEnd(9, "0")}Z`);
+
+/** The last lines of an ended `task`, or of the tasks of `services`. `path`: the log for a node that cannot search. */
+export function keptLogs(query, path = "") {
+  const pane = logPane(query.task ?? query.services);
+  const last = (lines) => lines.sort((one, other) => (one.time < other.time ? -1 : Number(one.time > other.time))).slice(-LINES_MAX);
+
+  async function load() {
+    let [lines, count] = [[], 0];
+    const missing = [];
+    for await (const messages of objects("/api/swarm/logs/search", { ...query, tail: query.task ? LINES_MAX : 200 }, pane.signal)) {
+      for (const { Node, Task, Lines = [], Missing, Outdated } of messages) {
+        if (Outdated && path) return follow(pane, path);
+        if (Missing) missing.push(`The logs of ${Node} are missing: ${Missing}.`);
+        lines.push(...Lines.map((line) => ({ time: sortable(line.Time), who: query.task ? "" : Task, words: line.Text, stderr: line.Stderr })));
+        count += Lines.length;
+      }
+      if (lines.length > 2 * LINES_MAX) lines = last(lines);
+    }
+    pane.add(last(lines), (time) => dateTime(seconds(time)));
+    if (count >= LINES_MAX) pane.note("These are the last lines. shoal logs --since prints all.");
+    if (!count && !missing.length) pane.note("Nothing was printed, or the log is no longer kept.");
+    return missing.forEach((text) => pane.note(text, "err"));
+  }
+  pane.run(load());
+  return pane;
 }

@@ -3,7 +3,7 @@
 import { Refused, get, objects, openSession, session } from "./api.js";
 import { container } from "./container.js";
 import { create } from "./create.js";
-import { el } from "./dom.js";
+import { el, seconds } from "./dom.js";
 import { host } from "./host.js";
 import { Model, nothing } from "./model.js";
 import { node } from "./node.js";
@@ -12,15 +12,16 @@ import { payloads } from "./secrets.js";
 import { service } from "./service.js";
 import { stack } from "./stack.js";
 import { task } from "./task.js";
+import { folded, history as historyPage, linkOf, textOf, toneOf } from "./timeline.js";
 import { volumes } from "./volumes.js";
 
-const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes };
+const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes, history: historyPage };
 const AGAIN_MS = 1500;
 
 const model = new Model();
 const context = { model, readOnly: false };
 const [content, nav, link, version] = ["content", "nav", "link", "version"].map((id) => document.getElementById(id));
-let [view, due, versionLoaded] = [null, false, false];
+let [view, due, versionLoaded, pastLoaded] = [null, false, false, false];
 
 function show() {
   const [name, id] = location.hash.replace(/^#\/?/, "").split("/");
@@ -29,7 +30,7 @@ function show() {
   view = chosen(context, id);
   content.replaceChildren(view.element);
   document.title = `${view.title} · Shoal`;
-  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
+  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
   nav.replaceChildren(...links.map(([href, text]) =>
     el("a", { href, "aria-current": view.title === text.replace("This host", "Host") && "page" }, text)));
   view.update({ ...nothing(), all: true });
@@ -55,6 +56,15 @@ async function loadVersion() {
   }
 }
 
+/** The swarm's events from before the page was opened. */
+async function loadPast() {
+  pastLoaded = true;
+  const { Entries = [] } = await get("swarm/timeline", { limit: 200 }).catch(() => ({})); // the page History shows the error
+  model.addPast(folded(Entries).filter((each) => each.Kind).map((each) => ({ tone: toneOf(each), text: [textOf(each), each.Reason].filter(Boolean).join(": "),
+    href: linkOf(each), time: seconds(each.Time) })));
+  later();
+}
+
 function later() {
   if (!due) requestAnimationFrame(draw);
   due = true;
@@ -69,6 +79,7 @@ async function follow() {
         const ready = model.whole || model.alone !== null;
         if (ready && (!view || (alone === null) !== (model.alone === null))) show();
         if (ready) later();
+        if (model.whole && !pastLoaded) loadPast();
       }
     } catch (error) {
       if (error instanceof Refused && error.status === 401) return stranger(error.message);

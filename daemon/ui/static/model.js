@@ -4,7 +4,6 @@ import { image } from "./dom.js";
 
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
 const EVENTS_MAX = 300;
-const READINGS = 60; // of a node's use: five minutes
 
 /** Kinds of tasks, each with a colour and a shape of its own (marks.js). */
 export const KINDS = {
@@ -18,6 +17,9 @@ export const KINDS = {
 
 const UPDATES = { updating: "updating", paused: "update paused", rollback_started: "rolling back", rollback_paused: "rollback paused" };
 
+/** By the state of a run: the words for any service, and for a scheduled one. */
+const ENDS = { completed: ["Completed", "Last run completed"], failed: ["Failed", "Last run failed"], none: ["", "Waiting for its schedule"] };
+
 /** Events of managers: an attribute, its value, a tone, and what to say. */
 const MANAGERS = [
   ["reachability.new", "unreachable", "bad", "is unreachable"],
@@ -29,6 +31,7 @@ const MANAGERS = [
 export class Model {
   constructor() {
     this.events = [];
+    this.pasts = 0; // how often earlier events were added
     this.alone = null; // why there is no picture of a swarm
     this.lost = "";
     this.whole = false;
@@ -45,8 +48,9 @@ export class Model {
     this.standings = new Map();
     this.ranks = null;
     this.silent = new Set(); // nodes whose managers the leader does not hear
-    this.readings = new Map(); // what hosts use, the latest last
-    this.wrong = []; // what the managers find wrong, the worst first
+    this.readings = new Map(); // what hosts use
+    this.problems = []; // what the managers find wrong, the worst first
+    this.wrong = []; // the same, each followed by its consequences
     this.touched = { ...nothing(), all: true };
   }
 
@@ -59,6 +63,7 @@ export class Model {
 
   take(message) {
     if (message.Event) return this.#event(message.Event);
+    if (message.Past) return this.#past(message.Past);
     if ("Lost" in message) this.lost = message.Lost;
     if ("Alone" in message) {
       this.clear();
@@ -71,14 +76,13 @@ export class Model {
     if ("Leader" in message) [this.leader, this.touched.all] = [message.Leader, true];
     if (message.Silent) [this.silent, this.touched.all] = [new Set(message.Silent), true];
     if (message.Troubles) {
+      this.problems = message.Troubles;
       const all = message.Troubles.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
       for (const { ID } of [...this.wrong, ...all]) this.touched.services.add(ID);
       this.wrong = all.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
     }
     for (const [id, cpu, memory, disk, diskSize] of message.Uses ?? []) {
-      if (!this.readings.has(id)) this.readings.set(id, []);
-      this.readings.get(id).push({ cpu: cpu / 1000, memory, disk, diskSize });
-      if (this.readings.get(id).length > READINGS) this.readings.get(id).shift();
+      this.readings.set(id, { cpu: cpu / 1000, memory, disk, diskSize });
       this.touched.uses.add(id);
     }
     for (const node of message.Nodes ?? []) {
@@ -98,7 +102,8 @@ export class Model {
     }
     for (const service of message.Services ?? []) {
       this.services.set(service.ID, { Name: "", Image: "", Stack: "", Mode: "replicated", Replicas: 0, UpdateState: "",
-        UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], ...service });
+        UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], Urls: [], CanaryTasks: null,
+        Scheduled: false, RunState: "", RunCompleted: 0, ...service });
       this.touched.services.add(service.ID);
       this.touched.objects.add(service.ID);
       this.standings.delete(service.ID);
@@ -157,11 +162,28 @@ export class Model {
     this.events.length = Math.min(this.events.length, EVENTS_MAX);
   }
 
+  /** Events from before the page was opened. */
+  addPast(events) {
+    this.events = [...this.events, ...events].sort((one, other) => other.time - one.time).slice(0, EVENTS_MAX);
+    this.pasts += 1;
+  }
+
+  #past(events) {
+    const known = this.events;
+    this.events = [];
+    for (const event of events) this.#event(event);
+    const isNew = (event) => !known.some((each) => each.time === event.time && each.text === event.text);
+    const past = this.events.filter(isNew);
+    this.events = known;
+    this.addPast(past);
+  }
+
   #event(event) {
     const { Type: type, Action: action, Actor: actor } = event;
     const told = actor.Attributes ?? {};
     if (type === "container" && told["com.docker.swarm.task.id"]) return; // the picture tells of tasks
     const name = told.name || told.image || actor.ID?.slice(0, 12) || "";
+    if (told["shoal.selftest"] || name.startsWith("shoal-selftest-")) return; // of shoal doctor
     const manager = type === "node" && MANAGERS.find(([key, value]) => told[key] === value);
     if (manager) return this.#note(manager[2], `Manager ${name} ${manager[3]}`, `#/node/${actor.ID}`, event.time);
     const changes = Object.keys(told).filter((key) => key.endsWith(".new") && key !== "state.new").map((key) => {
@@ -247,22 +269,27 @@ export class Model {
       }
     }
     if (service.Mode === "replicated") wanted = service.Replicas;
-    const short = service.Mode.endsWith("-job") ? counts.waiting : Math.max(0, wanted - counts.running);
+    const hasRuns = service.Scheduled || service.Mode.endsWith("-job");
+    const over = ["completed", "failed"].includes(service.RunState) || (service.Scheduled && service.RunState === "none");
+    if (hasRuns) wanted = counts.running + counts.starting + counts.waiting;
+    else wanted = Math.max(0, wanted - service.RunCompleted);
+    const short = over ? 0 : hasRuns ? counts.waiting : Math.max(0, wanted - counts.running);
     const [reason = ""] = [...reasons].sort((one, other) => other[1] - one[1])[0] ?? [];
-    return { counts, wanted, short, reason, since };
+    const done = service.RunCompleted ? `, ${service.RunCompleted} completed` : "";
+    const words = over ? ENDS[service.RunState][Number(service.Scheduled)] : `${counts.running} of ${wanted} tasks running${done}`;
+    return { counts, wanted, short, reason, since, over, words };
   }
 
   /** What a person should know first: what the managers find wrong, then what is on its way. */
   troubles() {
-    const found = this.wrong.map(({ Kind: kind, ID: id, What: text, Why: why, Cure: cure }) =>
-      ({ tone: "bad", text, why, cure, id, href: kind ? `#/${kind}/${id}` : null }));
+    const found = this.problems.map(readProblem);
     const told = new Set(this.wrong.map((trouble) => trouble.ID));
     for (const service of this.services.values()) {
       if (told.has(service.ID)) continue;
-      const { counts, wanted, short, reason } = this.standing(service);
+      const { words, short, reason } = this.standing(service);
       const update = updateOf(service);
       if (!update && !short) continue;
-      const text = `${service.Name}: ${update ? update.words : `${counts.running} of ${wanted} tasks running`}`;
+      const text = `${service.Name}: ${update ? update.words : words}`;
       found.push({ tone: "busy", text, why: update ? "" : reason, id: service.ID, href: `#/service/${service.ID}` });
     }
     return found;
@@ -277,7 +304,7 @@ export class Model {
 
   /** What a node's host uses, whoever uses it; null while it does not tell. */
   use(id) {
-    return this.nodes.get(id)?.State === "ready" ? this.readings.get(id)?.at(-1) ?? null : null;
+    return this.nodes.get(id)?.State === "ready" ? this.readings.get(id) ?? null : null;
   }
 
   /** What the tasks on a node reserve. */
@@ -299,11 +326,17 @@ export const nothing = () => ({ nodes: new Set(), services: new Set(), objects: 
 export const percent = (part) => `${Math.round(100 * part)} %`;
 
 /** How far an update or a rollback is, in words and as a part of 1; null when there is none. */
-export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of }) {
+export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, CanaryTasks: canary }) {
+  if (canary && !state.endsWith("paused")) return { words: "canary waiting for promotion", done, of, paused: false };
   const words = UPDATES[state];
   if (!words) return null;
   const far = of ? `${state.endsWith("paused") ? " at" : ","} ${done} of ${of} tasks${state.endsWith("paused") ? "" : " done"}` : "";
   return { words: words + far, done, of, paused: state.endsWith("paused") };
+}
+
+function readProblem({ Kind: kind, ID: id, What: text, Why: why, Cure: cure, Severity, Since: since, Consequences = [] }) {
+  return { tone: Severity === "warning" ? "warn" : "bad", text, why, cure, id, since, href: kind ? `#/${kind}/${id}` : null,
+    consequences: Consequences.map((each) => ({ ...readProblem(each), cure: "", since: "" })) };
 }
 
 function readTask([id, service, node, slot, state, desired, since, reason]) {

@@ -1,11 +1,12 @@
 // One node: its tasks, and whether it takes more.
 
 import { change, get } from "./api.js";
-import { chart } from "./chart.js";
 import { bytes, el, facts, fill, section } from "./dom.js";
-import { doing, field, present, spot } from "./forms.js";
+import { field, labelsOf, present, spot } from "./forms.js";
 import { percent } from "./model.js";
+import { rates } from "./rates.js";
 import { taskTable } from "./service.js";
+import { timeline } from "./timeline.js";
 
 const CHOICES = { active: "takes tasks", pause: "keeps its tasks, takes no new ones", drain: "its tasks move away" };
 
@@ -13,6 +14,9 @@ export function node({ model, readOnly }, id) {
   const [head, use, tasks, about] = [el("div"), el("div"), el("div"), el("div")];
   const choice = el("select", null, Object.entries(CHOICES).map(([value, words]) => el("option", { value }, `${value}: ${words}`)));
   const labels = el("textarea", { rows: 3, spellcheck: "false", placeholder: "name=value, one per line" });
+  const capacity = () => ({ cpus: model.nodes.get(id)?.NanoCPUs / 1e9, memory: model.nodes.get(id)?.MemoryBytes });
+  const [charts, past] = [model.nodes.has(id) ? rates({ node: id }, { capacity }) : null, timeline({ node: id })];
+  charts?.element.append(use);
 
   async function update(edit) {
     const now = await get(`nodes/${id}`);
@@ -36,19 +40,16 @@ export function node({ model, readOnly }, id) {
 
   const element = el("div.detail", null, head, !readOnly && el("div.actions", null,
     field("Availability", choice, "Set", () => update((spec) => { spec.Availability = choice.value; })),
-    field("Labels", labels, "Save", () => update((spec) => {
-      const pairs = labels.value.split("\n").map((line) => line.trim()).filter(Boolean).map((line) => line.split(/=(.*)/s));
-      spec.Labels = Object.fromEntries(pairs.map(([name, value]) => [name.trim(), value ?? ""]));
-    }))), section("Usage", use), section("Tasks", tasks), section("About", about));
+    field("Labels", labels, "Save", () => update((spec) => { spec.Labels = labelsOf(labels.value); }))),
+  charts?.element, section("Tasks", tasks), past.element, section("About", about));
 
   /** Of the whole host, beside what the tasks reserve. */
   function measure(row) {
-    const [reserved, now, before] = [model.reserved(id), model.use(id), model.readings.get(id) ?? []];
-    fill(use,
-      now ? [chart("CPU", before.map((each) => 100 * each.cpu), percent(now.cpu), 100),
-        chart("Memory", before.map((each) => each.memory), `${bytes(now.memory)} of ${bytes(row.MemoryBytes)}`, row.MemoryBytes)]
-        : el("p.quiet", null, "This node is not reporting its usage."),
+    const [reserved, now] = [model.reserved(id), model.use(id)];
+    fill(use, !now && el("p.quiet", null, "This node is not reporting its usage."),
       facts([
+        ["CPU", now && `${percent(now.cpu)} of ${+(row.NanoCPUs / 1e9).toFixed(2)} CPUs`],
+        ["Memory", now && `${bytes(now.memory)} of ${bytes(row.MemoryBytes)}`],
         ["Disk", now?.diskSize ? `${bytes(now.disk)} of ${bytes(now.diskSize)}` : ""],
         ["Reserved", `${+(reserved.cpus / 1e9).toFixed(2)} of ${+(row.NanoCPUs / 1e9).toFixed(2)} CPUs, ${bytes(reserved.memory)} of memory`],
       ]));
@@ -57,10 +58,17 @@ export function node({ model, readOnly }, id) {
   return {
     element,
     title: "Node",
+    close() {
+      charts?.close();
+      past.close();
+    },
     update(touched) {
       const row = model.nodes.get(id);
       if (!row) {
-        if (model.whole) fill(head, el("h1", null, "This node was removed"));
+        if (!model.whole) return;
+        fill(head, el("h1", null, "This node was removed"));
+        charts?.close();
+        for (const each of element.children) each.hidden = each !== head && each !== past.element;
         return;
       }
       if (touched.all || touched.nodes.has(id) || touched.uses.has(id)) measure(row);

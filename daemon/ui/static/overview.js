@@ -1,16 +1,31 @@
 // The first glance: is all well, what is wrong and why, where everything runs, what happens.
 
-import { ago, el, fill, image, meter, plural, section } from "./dom.js";
+import { get } from "./api.js";
+import { ago, dateTime, el, fill, image, meter, plural, seconds, section } from "./dom.js";
 import { Events } from "./events.js";
+import { polled } from "./forms.js";
 import { mark } from "./marks.js";
 import { byName, nothing, updateOf } from "./model.js";
 import { Picture, legend } from "./picture.js";
+import { routeLink } from "./service.js";
 
 const TROUBLES_MAX = 8;
+const FAILURES_MS = 10000;
 
 export function overview({ model, readOnly }) {
   const picture = new Picture(model);
-  const health = el("div.health", { role: "status" });
+  const health = el("div", { role: "status" });
+  const more = el("button", { type: "button", "aria-expanded": "false", click: () => {
+    more.setAttribute("aria-expanded", !showsAll());
+    drawHealth();
+  } });
+  const showsAll = () => more.getAttribute("aria-expanded") === "true";
+  let records = new Map(); // of the timeline, by service
+  const failures = polled(el("div"), FAILURES_MS, async (signal) => {
+    const known = records;
+    records = new Map((await get("swarm/timeline", { limit: 0 }, signal)).Services.map((each) => [each.ID, each]));
+    update({ ...nothing(), services: new Set([...known.keys(), ...records.keys()]) });
+  });
   const services = el("div");
   const events = new Events(model);
   const filter = el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter nodes and services by name",
@@ -25,7 +40,7 @@ export function overview({ model, readOnly }) {
   const body = el("tbody");
   const list = el("table.services", null,
     el("caption.hidden", null, "Services"),
-    el("thead", null, el("tr", null, ["Service", "Tasks", "Ports", "Image", ""].map((head) => el("th", { scope: "col" }, head)))), body);
+    el("thead", null, el("tr", null, ["Service", "Tasks", "Routes and ports", "Image", ""].map((head) => el("th", { scope: "col" }, head)))), body);
 
   function point(event) {
     const row = event.target.closest?.("tr[data-id]");
@@ -39,7 +54,7 @@ export function overview({ model, readOnly }) {
     for (const service of shown) {
       if (!rows.has(service.ID)) rows.set(service.ID, el("tr", { "data-id": service.ID }));
       else if (!touched.all && !touched.services.has(service.ID)) continue;
-      fill(rows.get(service.ID), ...cells(model, service));
+      fill(rows.get(service.ID), ...cells(model, service, records.get(service.ID)));
     }
     for (const id of rows.keys()) if (!model.services.has(id)) rows.delete(id);
     const wanted = shown.flatMap((service, at) => [
@@ -55,9 +70,16 @@ export function overview({ model, readOnly }) {
     return stacks.get(stack);
   }
 
+  function drawHealth() {
+    const troubles = model.troubles();
+    fill(health, ...verdict(model, troubles, showsAll() ? Infinity : TROUBLES_MAX));
+    more.hidden = troubles.length <= TROUBLES_MAX;
+    more.textContent = showsAll() ? "Show fewer" : `Show ${troubles.length - TROUBLES_MAX} more`;
+  }
+
   function update(touched) {
     const words = filter.value.trim().toLowerCase();
-    fill(health, ...verdict(model));
+    drawHealth();
     picture.update(touched, words);
     drawServices(touched, words);
     events.update();
@@ -65,51 +87,57 @@ export function overview({ model, readOnly }) {
 
   const element = el("div.overview", null,
     el("h1.hidden", null, "The swarm"),
-    health,
+    el("div.health", null, health, more),
     el("section.picture", { "aria-label": "Nodes" },
       el("div.row", null, el("h2", null, "Nodes"), filter, asText), picture.element, legend()),
     section("Services", services, el("p.row", null,
       !readOnly && [el("a.button", { href: "#/stack" }, "Deploy a stack…"), el("a.button", { href: "#/create/service" }, "New service…")],
       el("a.button", { href: "#/payloads" }, "Secrets and configs"))),
-    el("aside", { "aria-label": "Events" }, el("h2", null, "Events"), events.element));
+    el("aside", { "aria-label": "Events" }, el("div.row", null, el("h2", null, "Events"), el("a", { href: "#/history" }, "History")), events.element));
   const timer = setInterval(() => picture.settle(), 2000);
-  return { element, update, title: "Swarm", close: () => { picture.close(); clearInterval(timer); } };
+  return { element, update, title: "Swarm", close: () => { picture.close(); failures.close(); clearInterval(timer); } };
 }
 
-function verdict(model) {
-  const troubles = model.troubles();
-  const bad = troubles.filter((trouble) => trouble.tone === "bad").length;
+function verdict(model, troubles, most) {
+  const [bad, warned, busy] = ["bad", "warn", "busy"].map((tone) => troubles.filter((trouble) => trouble.tone === tone).length);
   const running = [...model.services.values()].reduce((sum, service) => sum + model.standing(service).counts.running, 0);
   const size = `${plural(model.nodes.size, "node")}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
-  const busy = troubles.length - bad;
-  const head = bad ? `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention`
+  const head = bad ? `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention` : warned ? plural(warned, "warning")
     : busy ? `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress` : "No problems";
   return [
-    el(`p.verdict${bad ? ".bad" : busy ? ".busy" : ".good"}`, null, el("b", null, head), " ", el("span", null, size)),
-    troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, TROUBLES_MAX).map((trouble) =>
-      el(`li.${trouble.tone}`, null, trouble.href ? el("a", { href: trouble.href }, trouble.text) : el("b", null, trouble.text),
-        trouble.why && el("span.why", null, trouble.why), trouble.cure && el("span.cure", null, trouble.cure))),
-    troubles.length > TROUBLES_MAX && el("li.quiet", null, `and ${troubles.length - TROUBLES_MAX} more`)),
+    el(`p.verdict.${bad ? "bad" : warned ? "warn" : busy ? "busy" : "good"}`, null, el("b", null, head), " ", el("span", null, size)),
+    troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, most).map(troubleLine)),
   ];
 }
 
-function cells(model, service) {
-  const { counts, wanted, short, reason, since } = model.standing(service);
+function troubleLine({ tone, href, text, why, cure, since, consequences = [] }) {
+  return el(`li.${tone}`, null, href ? el("a", { href }, text) : el("b", null, text), why && el("span.why", null, why),
+    since && el("small", null, ` since ${dateTime(seconds(since))}`), cure && el("span.cure", null, cure),
+    consequences.length > 0 && el("ul", { "aria-label": "Consequences" }, consequences.map(troubleLine)));
+}
+
+function cells(model, service, record) {
+  const { counts, wanted, short, reason, since, over, words } = model.standing(service);
   const trouble = model.troubleOf(service);
   const track = meter(wanted ? counts.running / wanted : 0, short ? "short" : "");
   const others = ["starting", "waiting", "failed", "leaving"].filter((kind) => counts[kind])
     .map((kind) => el("span.count", { title: `${counts[kind]} ${kind}` }, mark(kind), counts[kind]));
+  const ended = record ? record.Failures + record.Exits : 0;
+  const restarts = ended > 0 && el("span.badge.warn", { title: record.LastFailure && `The last failure: ${dateTime(seconds(record.LastFailure))}` },
+    plural(ended, service.RunState ? "failure" : "restart"));
+  const undone = service.UpdateState === "rollback_completed" && el("span.badge.warn", null, "rolled back");
   const now = updateOf(service);
   const update = now && el(`span.badge${now.paused ? ".bad" : ".busy"}`, { title: service.UpdateMessage }, now.words);
   return [
     el("td", null, el("a", { href: `#/service/${service.ID}` }, service.Name)),
-    el("td.tasks", null, track, el("span", null, `${counts.running}/${wanted}`), others),
-    el("td.ports", null, service.Ports.map((port) => {
+    el("td.tasks", null, over ? el("span.state", null, mark({ completed: "done", failed: "failed" }[service.RunState] ?? "leaving"), words)
+      : [track, el("span", null, `${counts.running}/${wanted}`), others]),
+    el("td.ports", null, service.Urls.map((url) => routeLink(url, url.replace(/^https?:\/\//, ""))), service.Ports.map((port) => {
       const [words, address] = [`${port[0]}${port[2] === "tcp" ? "" : `/${port[2]}`}`, model.addressOf(service, port)];
       return address ? el("a", { href: address, target: "_blank", rel: "noreferrer" }, words) : el("span", null, words);
     })),
     el("td.image", { title: image(service.Image) }, image(service.Image)),
-    el("td", null, update, trouble ? el("span.why", { title: trouble.Cure }, trouble.Why || trouble.What)
+    el("td", null, update, undone, restarts, trouble ? el("span.why", { title: trouble.Cure }, trouble.Why || trouble.What)
       : short && reason && !update ? el("span.why", { title: `for ${ago(since)}` }, reason) : null),
   ];
 }

@@ -4,6 +4,13 @@ import { change, get } from "./api.js";
 import { before, el, fill, section, table } from "./dom.js";
 import { doing, removing, spot } from "./forms.js";
 
+/** The names of the secrets for a service's backups and certificates, each also with the prefix of its stack. */
+function secretsNamedBy(labels) {
+  const names = Object.entries(labels).filter(([label]) => label.startsWith("shoal."))
+    .map(([label, value]) => (label === "shoal.backup.secret" ? value : /^(?:secret|dns):(.+)/.exec(value)?.[1])).filter(Boolean);
+  return names.flatMap((name) => [name, `${labels["com.docker.stack.namespace"]}_${name}`]);
+}
+
 export function payloads({ readOnly }) {
   const [head, list] = [el("div"), el("div")];
   const kind = el("select", null, ["secret", "config"].map((each) => el("option", { value: each }, each)));
@@ -14,9 +21,10 @@ export function payloads({ readOnly }) {
   async function load() {
     const [secrets, configs, services] = await Promise.all(["secrets", "configs", "services"].map((each) => get(each)));
     const users = new Map();
-    for (const { Spec: { Name, TaskTemplate: { ContainerSpec: container } } } of services) {
-      for (const used of [...(container?.Secrets ?? []), ...(container?.Configs ?? [])]) {
-        const id = used.SecretID ?? used.ConfigID;
+    for (const { Spec: { Name, Labels = {}, TaskTemplate: { ContainerSpec: container } } } of services) {
+      const mounted = [...(container?.Secrets ?? []), ...(container?.Configs ?? [])].map((used) => used.SecretID ?? used.ConfigID);
+      const named = secretsNamedBy(Labels);
+      for (const id of new Set([...mounted, ...secrets.filter((each) => named.includes(each.Spec.Name)).map((each) => each.ID)])) {
         users.set(id, [...(users.get(id) ?? []), Name]);
       }
     }

@@ -1,36 +1,87 @@
-// One service: its tasks, its output, what is published, what changed, and what can be done.
+// One service: its tasks, usage, volumes, timeline and output, and what can be done. Of a removed one, its history.
 
 import { change, get } from "./api.js";
-import { bytes, duration, el, facts, fill, image, meter, moment, section, table } from "./dom.js";
-import { doing, field, present, removing, spot } from "./forms.js";
-import { logs } from "./logs.js";
+import { before, bytes, duration, el, facts, fill, image, meter, moment, plural, seconds, section, table } from "./dom.js";
+import { doing, field, labelsOf, polled, present, removing, spot, sure } from "./forms.js";
+import { keptLogs, logs } from "./logs.js";
 import { mark } from "./marks.js";
-import { KINDS, updateOf } from "./model.js";
+import { KINDS, percent, updateOf } from "./model.js";
+import { errorShare, rates } from "./rates.js";
+import { linkOf, timeOf, timeline } from "./timeline.js";
+import { volumeList } from "./volumes.js";
 
 const HTTP_POLL_MS = 5000;
+const RECENT_FAILURE_S = 900;
+const RECENT_REQUESTS_S = 300;
+const NOTABLE_ERRORS = 0.05;
 
-export function service({ model, readOnly }, id) {
-  const [head, tasks, about, changes, spec] = [el("div"), el("div"), el("div"), el("div"), el("pre.spec", { tabindex: 0 })];
+export function service(context, id) {
+  const element = el("div");
+  let [view, exists] = [null, null];
+  return { element, title: "Service", close: () => view?.close(), update(touched) {
+    const now = context.model.services.has(id);
+    if (now !== exists && (now || context.model.whole)) {
+      view?.close();
+      [view, exists] = [now ? existing(context, id) : removed(id), now];
+      element.replaceChildren(view.element);
+    }
+    view?.update(touched);
+  } };
+}
+
+const path = (...middle) => el("p.path", null, el("a", { href: "#/" }, "Swarm"), ...middle, " / Service");
+
+/** How often the tasks have failed, and the way to the log of the first. `record`: from the timeline. */
+function failureFacts(record, restarted) {
+  const { Failures = 0, Exits = 0, FirstFailure: first, LastFailure: last } = record ?? {};
+  return facts([
+    ["Failed tasks", String(Failures)],
+    ["Restarts", restarted && Failures + Exits > 0 ? `${Failures + Exits}${Exits ? `, ${Exits} of them after exit status 0` : ""}` : null],
+    ["First failure", first && [timeOf(first.Time), `: ${first.Reason} `, el("a.more", { href: linkOf(first) }, "Its log")]],
+    ["Last failure", last && timeOf(last)],
+  ]);
+}
+
+function removed(id) {
+  const [head, failures, room] = [el("div"), el("div"), el("div")];
+  let charts = null;
+  const output = keptLogs({ services: id });
+  const past = timeline({ service: id }, ({ Services: [record] }) => {
+    fill(head, path(" / ", el("a", { href: "#/history" }, "History")), record && el("h1", null, record.Name),
+      el("p.verdict.gone", { role: "status" }, el("b", null, "This service was removed")));
+    fill(failures, failureFacts(record, false));
+    if (record && !charts) room.append((charts = rates({ service: id })).element);
+  });
+  fill(head, el("h1", null, "This service was removed"));
+  return { update() {}, close: () => [output, past, charts].forEach((each) => each?.close()),
+    element: el("div.detail", null, head, section("Failures", failures), past.element, section("Log", output.element), room) };
+}
+
+function existing(context, id) {
+  const { model, readOnly } = context;
+  const [head, tasks, failures, http, storage, about, changes] = Array.from({ length: 7 }, () => el("div"));
+  const spec = el("pre.spec", { tabindex: 0 });
   const replicas = el("input", { type: "number", min: 0, max: 100000, required: true });
   const picture = el("input", { type: "text", required: true, spellcheck: "false", autocomplete: "off" });
-  const back = el("button", { type: "button", disabled: true, click: () => doing(back, rollBack) }, "Roll back");
-  const http = el("div");
-  let known = null;
-  let httpTimer = 0;
-  let asked = 0;
+  const labels = el("textarea.file", { rows: 6, wrap: "off", spellcheck: "false", placeholder: "name=value, one per line" });
+  const back = el("button", { type: "button", disabled: true, click: () => doing(back, rollBack).then(enable) }, "Roll back…");
+  const promoting = el("button.primary", { type: "button", hidden: true, click: () => doing(promoting, promote) }, "Promote…");
+  const enable = () => { back.disabled = !known?.PreviousSpec; };
+  let [known, record, volumes, rollback] = [null, null, null, null];
+  let [asked, errors, closed] = [0, 0, false];
 
   async function load() {
     const turn = ++asked;
     const found = await get(`services/${id}`);
     const places = await networks(found);
-    if (turn !== asked) return;
-    const first = !known;
+    if (turn !== asked || closed) return;
     known = found;
     const template = found.Spec.TaskTemplate;
     present(replicas, found.Spec.Mode.Replicated?.Replicas ?? "");
     present(picture, image(template.ContainerSpec.Image));
+    present(labels, editable(found.Spec.Labels).map(([name, value]) => `${name}=${value}`).join("\n"));
     scaling.hidden = !found.Spec.Mode.Replicated;
-    back.disabled = !found.PreviousSpec;
+    enable();
     const ports = (found.Endpoint?.Ports ?? []).map((port) =>
       `${port.PublishedPort ?? "?"} → ${port.TargetPort}/${port.Protocol}${port.PublishMode === "host" ? " (on its node)" : ""}`);
     fill(about, facts([
@@ -45,21 +96,30 @@ export function service({ model, readOnly }, id) {
       ["Created", moment(Date.parse(found.CreatedAt) / 1000)],
     ]));
     const rows = found.PreviousSpec ? differences(found.PreviousSpec, found.Spec) : [];
-    fill(changes, table("What the last update changed", ["Setting", "Before", "Now"], rows,
-      { empty: "The service was never updated, or its last update changed nothing." }));
+    const undone = found.UpdateStatus?.State.startsWith("rollback");
+    fill(changes, table("What the last update changed", ["Setting", "Before", "Now"], rows, { empty: undone
+      ? "The last update was rolled back. The timeline says what it had changed." : "The service was never updated, or its last update changed nothing." }));
     spec.textContent = JSON.stringify(found.Spec, null, 2);
-    if (first) element.append(section("Log", output.element));
-    await loadHttp();
+    if (!volumes && template.ContainerSpec.Mounts?.some((mount) => mount.Type === "volume")) {
+      storage.append(section("Volumes and backups", (volumes = volumeList(context, id)).element));
+    }
+    routes.now();
+    await loadRollback(undone);
+  }
+
+  /** The status of an update forgets whether a person asked for the rollback. */
+  async function loadRollback(undone) {
+    const { Entries = [] } = undone ? await get("swarm/timeline", { service: id, kind: "event", limit: 100 }) : {};
+    const last = Entries.find((each) => each.Action === "rollback" || each.Action === "update");
+    rollback = last?.Action === "rollback" && last.Severity ? last : null;
+    draw();
   }
 
   /** Counters and certificates change without an event of the service, so they are polled. */
-  async function loadHttp() {
-    const routed = "shoal.http.host" in (known.Spec.Labels ?? {});
-    const route = routed && (await get("swarm/status", { service: id }))[0].Http;
+  const routes = polled(http, HTTP_POLL_MS, async (signal) => {
+    const route = model.services.get(id)?.Urls.length > 0 && (await get("swarm/status", { service: id }, signal))[0].Http;
     fill(http, route && httpSection(route));
-    clearTimeout(httpTimer);
-    if (routed) httpTimer = setTimeout(() => element.isConnected && spot(http, loadHttp), HTTP_POLL_MS);
-  }
+  });
 
   async function networks(found) {
     const places = found.Endpoint?.VirtualIPs ?? [];
@@ -70,66 +130,117 @@ export function service({ model, readOnly }, id) {
   async function update(edit, query = {}) {
     const now = await get(`services/${id}`);
     edit(now.Spec);
-    await change(`services/${id}/update`, { version: now.Version.Index, ...query }, now.Spec);
+    const { Warnings } = await change(`services/${id}/update`, { version: now.Version.Index, ...query }, now.Spec) ?? {};
+    fill(warnings, (Warnings ?? []).map((text) => el("p.note", null, text)));
     await load();
+    past.refresh();
   }
+
+  const changeTable = (from, to) => table("Changes", ["Setting", "Now", "Then"], differences(from, to)
+    .map(([name, ...values]) => [name.replace(/^TaskTemplate\.(ContainerSpec\.)?/, ""), ...values]), { empty: "No setting changes." });
+
+  async function rollBack() {
+    const { Spec, PreviousSpec = Spec } = await get(`services/${id}`);
+    if (await sure(`Roll back ${Spec.Name}`, [changeTable(Spec, PreviousSpec)], "Roll back")) await update(() => {}, { rollback: "previous" });
+  }
+
+  async function promote() {
+    const { Spec, PreviousSpec = Spec } = await get(`services/${id}`);
+    const lines = [el("p", null, "All other tasks will be updated to the canary's version."), changeTable(PreviousSpec, Spec)];
+    if (await sure(`Promote ${Spec.Name}`, lines, "Promote")) await change(`services/${id}/promote`);
+  }
+
+  const warnings = el("div");
   const anew = el("button", { type: "button", click: () => doing(anew, () => update((wanted) => {
     wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
   })) }, "Replace all tasks");
-  const rollBack = () => update(() => {}, { rollback: "previous" });
   const scaling = field("Tasks", replicas, "Scale", () =>
     update((wanted) => { wanted.Mode.Replicated.Replicas = Number(replicas.value); }));
   const updating = field("Image", picture, "Update", () =>
     update((wanted) => { wanted.TaskTemplate.ContainerSpec.Image = picture.value.trim(); }));
+  const labelling = field("Labels of the service", labels, "Save labels", () => update((wanted) => {
+    const shown = new Set(editable(wanted.Labels).map(([name]) => name));
+    wanted.Labels = { ...Object.fromEntries(Object.entries(wanted.Labels ?? {}).filter(([name]) => !shown.has(name))), ...labelsOf(labels.value) };
+  }));
 
   const output = logs(`services/${id}/logs`, { whose: (details) => {
     const told = new URLSearchParams(details.replaceAll(",", "&"));
     const task = model.tasks.get(told.get("com.docker.swarm.task.id"));
     return task ? model.taskName(task) : model.nodes.get(told.get("com.docker.swarm.node.id"))?.Name ?? "";
   } });
+  const charts = rates({ service: id }, { loaded(found) {
+    errors = errorShare(found, RECENT_REQUESTS_S);
+    draw();
+  } });
+  const past = timeline({ service: id }, ({ Services }) => {
+    [record] = Services;
+    draw();
+  });
 
   const element = el("div.detail", null, head,
-    !readOnly && el("div.actions", null, scaling, updating, anew, back,
+    !readOnly && el("div.actions", null, scaling, updating, promoting, anew, back,
       removing("the service", `services/${id}`, async () => { location.hash = "#/"; }, { words: "Its tasks will be stopped. Volumes are kept." })),
-    section("Tasks", tasks), http, section("About", about), section("Last update", changes),
+    warnings, section("Tasks", tasks, failures), charts.element, http, storage, past.element, section("Log", output.element),
+    section("About", about), section("Last update", changes),
+    !readOnly && el("details", null, el("summary", null, "Edit labels"), labelling),
     el("details", null, el("summary", null, "Specification"), spec));
+
+  /** What is not well, although the managers may find no problem. */
+  function notes() {
+    const failed = record?.LastFailure && Date.now() / 1000 - seconds(record.LastFailure) < RECENT_FAILURE_S;
+    return [
+      rollback && `The last update was rolled back automatically ${before(seconds(rollback.Time))}: ${rollback.Reason}`,
+      errors >= NOTABLE_ERRORS && `${percent(errors)} of the requests in the last 5 minutes had a status of 5xx.`,
+      failed && `${plural(record.Failures, "task has", "tasks have")} failed, the last one ${before(seconds(record.LastFailure))}.`,
+    ].filter(Boolean);
+  }
+
+  function draw() {
+    const row = model.services.get(id);
+    if (!row) return;
+    const { words, short, reason, over } = model.standing(row);
+    const [update, trouble, noted] = [updateOf(row), model.troubleOf(row), notes()];
+    const bad = row.RunState === "failed" || (trouble && trouble.Severity !== "warning");
+    fill(head, path(), el("h1", null, row.Name),
+      el(`p.verdict.${bad ? "bad" : trouble || noted.length ? "warn" : short || update ? "busy" : "good"}`, { role: "status" },
+        el("b", null, words), trouble && el("span", null, over ? model.wrong.find((each) => each.ID === id).What : trouble.What)),
+      trouble ? [trouble.Why && el("p.why", null, trouble.Why), trouble.Cure && el("p.cure", null, trouble.Cure)]
+        : short > 0 && reason && !update && el("p.why", null, reason),
+      noted.map((text) => el("p.note", null, text)),
+      update && el(`div.progress${update.paused ? ".bad" : ""}`, { role: "status" },
+        el("b", null, update.words), update.of > 0 && meter(update.done / update.of),
+        update.paused ? el("span.why", null, row.UpdateMessage) : row.CanaryTasks
+          && el("span.why", null, `The new version is on ${plural(row.CanaryTasks.length, "task")}. Promote it to update the others, or roll back.`)));
+    anew.textContent = row.Scheduled ? "Run now" : row.Mode.endsWith("-job") ? "Run again" : "Replace all tasks";
+    promoting.hidden = !row.CanaryTasks;
+    fill(tasks, taskTable(model, model.tasksOf(model.ofService, id)));
+    fill(failures, failureFacts(record, !row.RunState));
+  }
 
   return {
     element,
-    title: "Service",
-    close: output.close,
+    close() {
+      closed = true;
+      for (const each of [output, routes, charts, past, volumes]) each?.close();
+    },
     update(touched) {
-      const row = model.services.get(id);
-      if (!row) {
-        if (model.whole) fill(head, el("h1", null, "This service was removed"));
-        return;
-      }
-      if (touched.all || touched.services.has(id)) draw(row);
-      if (touched.all || touched.objects.has(id)) spot(head, load);
+      if (touched.all || touched.services.has(id)) draw();
+      if (!asked || touched.all || touched.objects.has(id)) spot(head, load);
     },
   };
-
-  function draw(row) {
-    const { counts, wanted, short, reason } = model.standing(row);
-    const [update, trouble] = [updateOf(row), model.troubleOf(row)];
-    fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Service"), el("h1", null, row.Name),
-      el(`p.verdict${trouble ? ".bad" : short ? ".busy" : ".good"}`, { role: "status" },
-        el("b", null, `${counts.running} of ${wanted} tasks running`), trouble && el("span", null, trouble.What)),
-      trouble ? [trouble.Why && el("p.why", null, trouble.Why), trouble.Cure && el("p.cure", null, trouble.Cure)]
-        : short > 0 && reason && !update && el("p.why", null, reason),
-      update && el(`div.progress${update.paused ? ".bad" : ""}`, { role: "status" },
-        el("b", null, update.words), update.of > 0 && meter(update.done / update.of), 
-        (update.paused || row.UpdateMessage.startsWith("canary")) && el("span.why", null, row.UpdateMessage)));
-    fill(tasks, taskTable(model, model.tasksOf(model.ofService, id)));
-  }
 }
+
+/** The labels that survive being written as lines. The editor leaves the others as they are. */
+const editable = (labels) => Object.entries(labels ?? {}).filter(([name, value]) => !/[\r\n=]|^\s|\s$|^$/.test(name) && !/[\r\n]|\s$/.test(value));
+
+export const routeLink = (url, text = url) => (/^https?:\/\/[^*]*$/.test(url) ? el("a", { href: url, target: "_blank", rel: "noreferrer" }, text) : el("span", null, text));
 
 /** The routes of a service, its requests and its certificates. */
 function httpSection(route) {
   const date = (text) => (text ? new Date(text).toLocaleString("en-GB") : "–");
   return section("HTTP", facts([
     ...[route, ...(route.NamedRoutes ?? [])].map((each) => [each.Name ? `Route ${each.Name}` : "Routes",
-      `${each.Urls.join(", ")} → port ${each.Port}${each.Options?.length ? ` (${each.Options.join(", ")})` : ""}`]),
+      [each.Urls.map((url, at) => [at > 0 && ", ", routeLink(url)]), ` → port ${each.Port}${each.Options?.length ? ` (${each.Options.join(", ")})` : ""}`]]),
     ["TLS", route.TLS],
     ["Requests", `${route.Requests}, of which ${route.Errors} with status 5xx`],
     ...(route.Unavailable ? [["Unavailable", route.Unavailable]] : []),
@@ -148,7 +259,8 @@ export function taskTable(model, tasks, { node = true } = {}) {
   const sorted = tasks.sort((one, other) => model.taskName(one).localeCompare(model.taskName(other), "en", { numeric: true }));
   return table("Tasks", ["Task", "State", ...(node ? ["Node"] : []), "Since", "Reason"], sorted.slice(0, 500).map((task) => [
     el("a", { href: `#/task/${task.id}` }, model.taskName(task)),
-    el("span.state", { title: KINDS[model.kind(task)] }, mark(model.kind(task)), model.stateOf(task)),
+    el("span.state", { title: KINDS[model.kind(task)] }, mark(model.kind(task)), model.stateOf(task),
+      model.services.get(task.service)?.CanaryTasks?.includes(task.id) && el("span.badge", null, "canary")),
     ...(node ? [task.node ? el("a", { href: `#/node/${task.node}` }, model.nodes.get(task.node)?.Name ?? task.node) : "none yet"] : []),
     el("time", { title: new Date(task.since * 1000).toLocaleString("en-GB") }, moment(task.since)),
     task.reason,

@@ -1,53 +1,83 @@
 // One task: where it runs or how it ended, its log, and what goes on in its container, on whatever node that is.
+// Of a task that the swarm has removed, the timeline and the node's kept log remain.
 
 import { get } from "./api.js";
 import { el, facts, fill, image, section } from "./dom.js";
 import { spot } from "./forms.js";
 import { inside } from "./inside.js";
-import { logs } from "./logs.js";
+import { keptLogs, logs } from "./logs.js";
+import { timeOf } from "./timeline.js";
 
 const BAD = ["failed", "rejected", "orphaned"];
+const ENDED = [...BAD, "complete", "shutdown", "remove"];
 
 export function task(context, id) {
   const { model } = context;
-  const [head, room, about] = [el("div"), el("div"), el("div")];
-  const output = logs(`tasks/${id}/logs`);
-  let [within, shown] = [null, ""];
+  const [head, room, log, about] = [el("div"), el("div"), el("div"), el("div")];
+  let [within, output, shown, closed, removed] = [null, null, "", false, false];
+
+  function showLog(make) {
+    if (output || closed) return;
+    output = make();
+    log.replaceChildren(output.element);
+  }
+
+  function showInside(container) {
+    if (container === shown || closed) return;
+    shown = container;
+    within?.close();
+    within = container ? inside(`containers/task/${id}`, `tasks/${id}`, context) : null;
+    room.replaceChildren(within?.element ?? "");
+  }
+
+  const nodeLink = (node) => (node ? el("a", { href: `#/node/${node}` }, model.nodes.get(node)?.Name ?? node) : "none");
+
+  function heading(serviceId, service, title, state, words, time) {
+    fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / ",
+      el("a", { href: `#/service/${serviceId}` }, service || "Service"), " / Task"), el("h1", null, title),
+    el(`p.verdict${BAD.includes(state) ? ".bad" : ["running", "complete"].includes(state) ? ".good" : ".busy"}`, { role: "status" },
+      el("b", null, state), el("span", null, ENDED.includes(state) ? ["on ", timeOf(time), words && ": "] : "", words)));
+  }
+
+  async function loadRemoved() {
+    const [entry] = (await get("swarm/timeline", { task: id })).Entries;
+    removed = Boolean(entry);
+    showInside("");
+    showLog(() => keptLogs({ task: id, node: entry?.NodeID ?? "" }));
+    if (!entry) return fill(head, el("h1", null, "This task was removed"));
+    heading(entry.ID, entry.Name, entry.Text.split(" ")[0], entry.Action, entry.Reason, entry.Time);
+    return fill(about, facts([["Node", nodeLink(entry.NodeID)], ["Exit code", entry.ExitCode || null], ["Task", `${id} (removed)`]]));
+  }
 
   async function load() {
-    const found = await get(`tasks/${id}`);
+    const [found] = await get("tasks", { filters: JSON.stringify({ id: [id] }) });
+    if (!found) return loadRemoved();
     const [where, status] = [model.nodes.get(found.NodeID)?.Name ?? found.NodeID, found.Status];
     const [service, container] = [model.services.get(found.ServiceID)?.Name ?? "", status.ContainerStatus?.ContainerID];
-    fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / ",
-      el("a", { href: `#/service/${found.ServiceID}` }, service || "Service"), " / Task"),
-    el("h1", null, `${service}.${found.Slot ?? where}`),
-    el(`p.verdict${BAD.includes(status.State) ? ".bad" : status.State === "running" ? ".good" : ".busy"}`, { role: "status" },
-      el("b", null, status.State), ` ${status.Err ?? status.Message ?? ""}`));
+    heading(found.ServiceID, service, `${service}.${found.Slot ?? where}`, status.State, status.Err ?? status.Message ?? "", status.Timestamp);
     fill(about, facts([
-      ["Node", found.NodeID ? el("a", { href: `#/node/${found.NodeID}` }, where) : "none yet"],
+      ["Node", nodeLink(found.NodeID)],
       ["Desired state", found.DesiredState],
       ["Image", image(found.Spec.ContainerSpec?.Image)],
       ["Exit code", status.ContainerStatus?.ExitCode || null],
       ["Container", container?.slice(0, 12)],
     ]));
-    const running = status.State === "running" ? container : "";
-    if (running === shown) return;
-    shown = running;
-    within?.close();
-    within = running ? inside(`containers/task/${id}`, `tasks/${id}`, context) : null;
-    room.replaceChildren(within?.element ?? "");
+    const path = `tasks/${id}/logs`;
+    showLog(() => (ENDED.includes(status.State) ? keptLogs({ task: id, node: found.NodeID ?? "" }, path) : logs(path)));
+    return showInside(status.State === "running" ? container : "");
   }
 
   return {
-    element: el("div.detail", null, head, room, section("Log", output.element), section("About", about)),
+    element: el("div.detail", null, head, room, section("Log", log), section("About", about)),
     title: "Task",
     close: () => {
-      output.close();
+      closed = true;
+      output?.close();
       within?.close();
     },
     update(touched) {
       const known = model.tasks.get(id);
-      if (touched.all || (known ? touched.nodes.has(known.node) : touched.services.size)) spot(head, load);
+      if (!removed && (touched.all || (known ? touched.nodes.has(known.node) : touched.services.size))) spot(head, load);
     },
   };
 }

@@ -1,13 +1,14 @@
-// The volumes of all nodes, with their backups, standby copies and moves.
+// The volumes of all nodes or of one service, with their backups, standby copies and moves.
 
-import { get } from "./api.js";
-import { before, bytes, el, fill, section, table } from "./dom.js";
-import { spot } from "./forms.js";
+import { change, get } from "./api.js";
+import { before, bytes, el, fill, seconds, section, table } from "./dom.js";
+import { doing, polled, sure } from "./forms.js";
+import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;
 const SIZES_EVERY = 12; // refreshes: measuring reads the inode of every file
 
-const when = (time) => (time ? before(Date.parse(time) / 1000) : "none yet");
+const when = (time) => (time ? before(seconds(time)) : "none yet");
 const share = (progress) => (progress ? `, ${bytes(progress.CopiedBytes)} of ${bytes(progress.TotalBytes)}` : "");
 
 function status({ Status, Transfer, Backup, Standby }) {
@@ -19,29 +20,68 @@ function status({ Status, Transfer, Backup, Standby }) {
   ].filter(Boolean).join("; ");
 }
 
-export function volumes() {
-  const [head, list, sizes] = [el("div"), el("div"), new Map()];
-  let [round, due, closed] = [0, null, false];
+/** The service and the slot's number in `db.1`. */
+function slotOf(text) {
+  const [, name = text, number = 0] = /^(.*)\.(\d+)$/.exec(text) ?? [];
+  return { name, number: Number(number) };
+}
 
-  async function load() {
-    try {
-      const { Volumes, Warnings } = await get("swarm/volumes", { size: String(round++ % SIZES_EVERY === 0) });
-      const key = (each) => `${each.NodeID}/${each.Name}`;
-      for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
-      fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status"], Volumes.map((each) => [
-        each.Name, each.Node, sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "", each.Slots.join(", "),
-        each.Backup ? when(each.Backup.Time) : "",
-        each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
-        status(each)]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
-    } finally {
-      if (!closed) due = setTimeout(() => spot(head, load), REFRESH_MS);
-    }
+/** `service`: an ID, or "" for all volumes. */
+export function volumeList({ model, readOnly }, service = "") {
+  const [list, snapshots, sizes] = [el("div"), el("div"), new Map()];
+  let round = 0;
+
+  function user(slot) {
+    const found = [...model.services.values()].find((each) => each.Name === slotOf(slot).name);
+    return found ? el("a", { href: `#/service/${found.ID}` }, slot) : slot;
   }
 
-  fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Volumes"), el("h1", null, "Volumes"));
-  spot(head, load);
-  return { title: "Volumes", element: el("div.detail", null, head, section("All nodes", list)), update() {}, close() {
-    closed = true;
-    clearTimeout(due);
-  } };
+  function action(text, slot, work, node = "") {
+    const button = el("button", { type: "button", "data-key": `${text} ${slot} ${node}`, "aria-label": `${text} ${slot}`,
+      click: () => doing(button, () => work(slotOf(slot), slot).then(poll.now)) }, text);
+    return button;
+  }
+
+  const backUp = ({ name, number }) => change("swarm/volumes/backup", {}, { Name: name, Slot: number });
+
+  async function showSnapshots({ name, number }, slot) {
+    const found = await change("swarm/volumes/snapshots", {}, { Name: name, Slot: number });
+    fill(snapshots, el("h3", null, `Snapshots of ${slot}`), table("Snapshots", ["Snapshot", "Time", "Volumes", "Size", "Owner", "Warning"],
+      found.toSorted((one, other) => seconds(other.Time) - seconds(one.Time)).map((each) => [el("code", null, each.ID.slice(0, 8)),
+        timeOf(each.Time), each.Volumes.join(", "), each.Size < 0 ? "" : bytes(each.Size), each.Owner, each.Warning]),
+      { empty: "No snapshots." }),
+    found.length > 0 && el("p.quiet", null, "To restore one, see ", el("code", null, "shoal volume restore --help"), "."));
+    snapshots.scrollIntoView({ block: "nearest" });
+  }
+
+  async function move({ name, number }, slot, from) {
+    const ready = [...model.nodes.values()].filter((node) => node.ID !== from && node.State === "ready" && node.Availability === "active");
+    const choice = el("select", null, ready.map((node) => el("option", { value: node.ID }, node.Name)));
+    const lines = [el("p", null, "The volumes are copied while the task runs. Then the task is stopped, and starts on the other node."),
+      el("label", null, el("span", null, "To node"), choice)];
+    if (await sure(`Move ${slot}`, lines, "Move")) await change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
+  }
+
+  const poll = polled(list, REFRESH_MS, async (signal) => {
+    const { Volumes, Warnings } = await get("swarm/volumes", { service, size: String(round++ % SIZES_EVERY === 0) }, signal);
+    const key = (each) => `${each.NodeID}/${each.Name}`;
+    for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
+    fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""], Volumes.map((each) => [
+      each.Name, el("a", { href: `#/node/${each.NodeID}` }, each.Node), sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "",
+      each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
+      each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
+      each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
+      status(each) && el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each)),
+      !readOnly && each.Slots.length === 1 && slotOf(each.Slots[0]).number > 0 && el("span.buttons", null,
+        each.Backup && [action("Back up", each.Slots[0], backUp), action("Snapshots", each.Slots[0], showSnapshots)],
+        model.nodes.size > 1 && action("Move…", each.Slots[0], (...slot) => move(...slot, each.NodeID), each.NodeID)),
+    ]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
+  });
+  return { element: el("div", null, list, snapshots), close: poll.close };
+}
+
+export function volumes(context) {
+  const list = volumeList(context);
+  const head = el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Volumes"), el("h1", null, "Volumes"));
+  return { title: "Volumes", element: el("div.detail", null, head, section("All nodes", list.element)), update() {}, close: list.close };
 }

@@ -46,6 +46,7 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
         await tab.until("document.querySelector('.detail').innerText.includes('TaskTemplate.ContainerSpec.Image')")
         await tab.until(f"{IMAGE} === 'busybox:1.35'", 60)
         await tab.click("button", "Roll back")
+        await tab.click("dialog button", "Roll back")
         await tab.until(f"{IMAGE} === 'busybox'", 60)
         assert swarm.service("web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].startswith("busybox")
         await tab.until_text("note=<img")
@@ -81,6 +82,7 @@ async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -
         await tab.until_text("web: updating, 1 of 3 tasks done")
         await tab.click("table a", "web")
         await tab.click("button", "Roll back")
+        await tab.click("dialog button", "Roll back")
         await tab.until_text("rolling back, 3 of 3 tasks done")
         await tab.fill("input[type=text]", "127.0.0.1:1/none")  # nobody serves it
         await tab.click("button", "Update")

@@ -142,6 +142,8 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
         path = route.removeprefix("GET ")
         if path == "/events":
             yield route, path, {"since": 1, "until": int(time.time())}
+        elif path == "/swarm/rates":
+            yield route, path, {"service": "it"}
         elif route == "GET /containers/{name}/json":
             task = site.admin.ok("GET", f"/tasks/{site.task}")["Status"]["ContainerStatus"]["ContainerID"]
             yield from ((route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", task))

@@ -130,6 +130,9 @@ async def test_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> N
         await tab.until_text("3 of 3 tasks running")
         assert replicas() == 3
         await tab.click("button", "Roll back")
+        await tab.until("document.querySelector('dialog')?.innerText.includes('Mode.Replicated.Replicas')")
+        assert replicas() == 3
+        await tab.click("dialog button", "Roll back")
         await tab.until_text("1 of 1 tasks running")
         assert replicas() == 1
         await tab.click("table a", "shop.1")
@@ -191,7 +194,7 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
         now = page_api.ok("GET", "/services/busy")
         now["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["V=2"]
         page_api.ok("POST", f"/services/{now['ID']}/update", now["Spec"], version=now["Version"]["Index"])
-        await tab.until_text("canary: 1 of 2 tasks are new")
+        await tab.until_text("The new version is on 1 task. Promote it")
         page_api.ok("DELETE", "/services/busy")
         await unharmed(tab)
 

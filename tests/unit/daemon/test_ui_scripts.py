@@ -110,6 +110,47 @@ def test_an_update_says_how_far_it_is(state: str, told: list[str]) -> None:
     assert problems(begin, {"Tasks": RUNNING}, {"Whole": True}) == [told]
 
 
+@pytest.mark.parametrize(
+    ("service", "states", "words"),
+    [
+        ({"Mode": "replicated-job", "Scheduled": True, "RunState": "completed"}, "ccc", "Last run completed"),
+        ({"Mode": "replicated-job", "Scheduled": True, "RunState": "running"}, "ccr", "1 of 1 tasks running"),
+        ({"Scheduled": True, "RunState": "none"}, "", "Waiting for its schedule"),
+        ({"Mode": "replicated-job", "RunState": "failed"}, "", "Failed"),
+        ({"RunState": "completed", "RunCompleted": 2}, "cc", "Completed"),
+        ({"RunState": "running", "RunCompleted": 1}, "cr", "1 of 1 tasks running, 1 completed"),
+    ],
+)
+def test_finished_tasks_are_not_missing(service: dict[str, Any], states: str, words: str) -> None:
+    names = {"c": "complete", "r": "running"}
+    tasks = [[f"t{at}", "s", "n1", at, names[each], "running", 1, ""] for at, each in enumerate(states)]
+    begin = BEGIN | {"Services": [{"ID": "s", "Name": "job", "Replicas": 2} | service], "Tasks": tasks}
+    script = f"""const model = new it.Model();
+        model.take({json.dumps(begin)});
+        return [model.standing(model.services.get("s")).words, model.troubles()];"""
+    assert run("model.js", script) == [words, []]
+
+
+def test_the_test_container_of_doctor_is_no_event() -> None:
+    def event(name: str) -> dict[str, Any]:
+        return {"Type": "container", "Action": "start", "Actor": {"ID": "c", "Attributes": {"name": name}}, "time": 1}
+
+    messages = [{"Event": event("web")}, {"Past": [event("shoal-selftest-1a"), event("db"), event("web")]}]
+    script = f"""const model = new it.Model();
+        for (const message of {json.dumps(messages)}) model.take(message);
+        return model.events.map((each) => each.text);"""
+    assert run("model.js", script) == ["container web: start", "container db: start"]
+
+
+def test_a_chart_has_a_gap_where_nothing_was_measured() -> None:
+    assert run("rates.js", "return it.outline([0, 1, null, 1], 1);") == "M0.0 59.0H150.0V3.0H300.0M450.0 3.0H600.0"
+
+
+def test_a_crash_loop_is_folded() -> None:
+    entries = [{"Kind": "task", "ID": "s", "Reason": "r", "Time": at} for at in range(6)] + [{"Kind": "event"}]
+    assert run("timeline.js", f"return it.folded({json.dumps(entries)});") == [entries[0], 4, *entries[5:]]
+
+
 def test_a_filter_finds_nodes_by_their_services() -> None:
     found = run(
         "model.js",

@@ -7,8 +7,9 @@ message is dropped silently: a subscriber who falls behind the limit gets an err
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -18,10 +19,10 @@ from base.clock import NS, Clock
 from worker.engine.events.filter import matches
 
 HISTORY_MESSAGES = 2048
-"""How many past messages `since` can reach."""
-BACKLOG_MESSAGES = 4096
+"""How many past messages of each scope `since` can reach."""
+BACKLOG_MESSAGES = 6144
 """How far a subscriber may lag."""
-assert BACKLOG_MESSAGES > HISTORY_MESSAGES, "a replay must fit in the backlog of a new subscriber"
+assert BACKLOG_MESSAGES > 2 * HISTORY_MESSAGES, "a replay must fit in the backlog of a new subscriber"
 
 _LEGACY_KINDS = ("container", "image")
 
@@ -91,10 +92,17 @@ class EventBus:
 
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
-        self._history: deque[EventMessage] = deque(maxlen=HISTORY_MESSAGES)
+        self._history = {scope: deque[EventMessage](maxlen=HISTORY_MESSAGES) for scope in ("local", "swarm")}
         self._subscribers: set[Subscription] = set()
         self._last_ns = 0
         self._muted: set[str] = set()
+        self.keep: Callable[[EventMessage], None] | None = None
+        """Stores each swarm event for `restore`."""
+
+    def restore(self, messages: Iterable[EventMessage]) -> None:
+        """Swarm events from before a restart, the oldest first. Call before the first one is published."""
+        now = self.clock.now_ns()
+        self._history["swarm"].extend(each for each in messages if each.time_ns < now)
 
     def mute(self, container_id: str) -> None:
         """Emit no events for a container, neither of its networks and volumes, until `unmute`."""
@@ -125,7 +133,9 @@ class EventBus:
             time=now // NS,
             time_ns=now,
         )
-        self._history.append(message)
+        self._history[scope].append(message)
+        if scope == "swarm" and self.keep is not None:
+            self.keep(message)
         for subscriber in tuple(self._subscribers):
             subscriber.offer(message)
 
@@ -142,7 +152,7 @@ class EventBus:
         subscription = Subscription(self, until_ns, filters or {}, whole_names)
         replay = since_ns is not None or (until_ns is not None and until_ns < self.clock.now_ns())
         if replay:
-            for message in self._history:
+            for message in heapq.merge(*self._history.values(), key=lambda each: each.time_ns):
                 if message.time_ns >= (since_ns or 0):
                     subscription.offer(message)
         self._subscribers.add(subscription)

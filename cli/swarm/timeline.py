@@ -1,0 +1,56 @@
+"""`shoal timeline`: past events, failed tasks and problems."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from datetime import datetime
+
+from api.errors import InvalidArgument
+from api.types.history import ENTRIES_MAX, EVENT, KINDS, Timeline, TimelineEntryView
+from base.clock import NS, parse_time
+from cli import output
+from cli.parser import NODE, SERVICE, Parser
+from cli.swarm.connection import connect
+from cli.swarm.logs import since_of
+
+
+def main(words: Sequence[str]) -> str:
+    parser = Parser(
+        "timeline",
+        "List past deployments and other events, failed tasks and problems, the oldest first.",
+        ["--since 12h", "shop_web --kind task", "--node w1 --json"],
+    )
+    add = parser.add_argument
+    add("service", nargs="?", metavar=SERVICE, help="a name or a whole ID, also of a removed service")
+    add("--node", metavar=NODE, help="only this node and its tasks")
+    add("--kind", action="append", choices=KINDS, help="only such entries; can be repeated")
+    add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
+    add(
+        "-n", "--tail", type=int, default=100, metavar="ENTRIES", help=f"the last 100 by default, {ENTRIES_MAX} at most"
+    )
+    add("--json", action="store_true", help="print JSON")
+    parser.add_target()
+    given = parser.parse(words)
+    if not 1 <= given.tail <= ENTRIES_MAX:
+        raise InvalidArgument(f"invalid --tail {given.tail}: use a number from 1 to {ENTRIES_MAX}")
+    query = {"service": given.service, "node": given.node, "kind": ",".join(given.kind or ()), "limit": given.tail}
+    since = str(since_of(given.since, time.time_ns()) // NS)
+    with connect(given, changes=False) as client:
+        found = client.get("/swarm/timeline", Timeline, since=since, **query)
+    output.warn(*(f"the entries of manager {each.node} are missing: {each.reason}" for each in found.missing))
+    if given.json:
+        return output.as_json(found)
+    output.warn("there are older entries: raise --tail to see them" if found.more else "")
+    rows = [(_local(each.time), each.kind, output.printable(_text(each))) for each in reversed(found.entries)]
+    return output.table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
+
+
+def _local(moment: str) -> str:
+    return datetime.fromtimestamp(parse_time(moment) // NS).astimezone().strftime("%Y-%m-%d %H:%M:%S")
+
+
+def _text(entry: TimelineEntryView) -> str:
+    subject = f"{entry.type} {entry.name or entry.id} " if entry.kind == EVENT else ""
+    end = " (ongoing)" if entry.ongoing else f" (until {_local(entry.ended)})" if entry.ended else ""
+    return subject + entry.text + f": {entry.reason}" * bool(entry.reason) + end

@@ -1,0 +1,121 @@
+"""Combines the timelines of several managers, and the usage of several nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.history import (
+    PROBLEM,
+    HistoryPage,
+    MissingNode,
+    Rates,
+    RatesQuery,
+    ServiceHistory,
+    ServiceRecord,
+    Timeline,
+    TimelineEntry,
+    TimelineEntryView,
+    Usage,
+)
+from api.types.overview import FAULT
+from base.clock import NS, rfc3339nano
+
+SAME_PROBLEM_NS: Final = 60 * NS
+"""Two entries of one problem with a shorter gap between them are shown as one."""
+
+
+def timeline(pages: Sequence[HistoryPage], limit: int, present: Container[str], missing: list[MissingNode]) -> Timeline:
+    """Each page has up to `limit` + 1 entries. `present`: the IDs of the services that exist."""
+    entries = merged(entry for page in pages for entry in page.entries)
+    records: dict[str, list[ServiceRecord]] = {}
+    for page in pages:
+        for record in page.services:
+            records.setdefault(record.id, []).append(record)
+    newest_first = sorted(records.values(), key=lambda same: -max(each.last_ns for each in same))
+    services = [_service(same, removed=same[0].id not in present) for same in newest_first]
+    return Timeline(
+        entries=[_view(entry) for entry in entries[:limit]],
+        more=len(entries) > limit or any(len(page.entries) > limit for page in pages),
+        services=[each for each in services if each.removed or each.failures or each.exits],
+        missing=missing,
+    )
+
+
+def merged(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
+    """Each entry once, the newest first. A manager that catches up records a removal late, so the earliest counts."""
+    others: dict[str, TimelineEntry] = {}
+    problems: dict[str, list[TimelineEntry]] = {}
+    for entry in sorted(entries, key=lambda each: (each.time_ns, -len(each.reason))):
+        if entry.kind != PROBLEM:
+            others.setdefault(entry.key, entry)
+            continue
+        same = problems.setdefault(entry.action, [])
+        if same and entry.time_ns - same[-1].last_seen_ns < SAME_PROBLEM_NS:
+            both = (same[-1], entry)
+            latest = max(both, key=lambda each: (each.ongoing, each.last_seen_ns))
+            severity = FAULT if any(each.severity == FAULT for each in both) else latest.severity
+            same[-1] = replace(latest, time_ns=same[-1].time_ns, severity=severity)
+        else:
+            same.append(entry)
+    found = [*others.values(), *(entry for same in problems.values() for entry in same)]
+    return sorted(found, key=lambda each: (each.time_ns, each.key), reverse=True)
+
+
+def _service(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:
+    """A manager that was down has missed some tasks, so the highest count is the best."""
+    first = min((each.first_failure for each in same if each.first_failure), key=lambda e: e.time_ns, default=None)
+    last_failure_ns = max(each.last_failure_ns for each in same)
+    return ServiceHistory(
+        id=same[0].id,
+        name=same[0].name,
+        removed=removed,
+        last_entry=rfc3339nano(max(each.last_ns for each in same)),
+        failures=max(each.failures for each in same),
+        exits=max(each.exits for each in same),
+        first_failure=_view(first) if first else None,
+        last_failure=rfc3339nano(last_failure_ns) if last_failure_ns else "",
+    )
+
+
+def _view(entry: TimelineEntry) -> TimelineEntryView:
+    return TimelineEntryView(
+        time=rfc3339nano(entry.time_ns),
+        kind=entry.kind,
+        type=entry.type,
+        id=entry.id,
+        name=entry.name,
+        action=entry.action,
+        text=entry.text,
+        reason=entry.reason,
+        severity=entry.severity,
+        task_id=entry.task_id,
+        node_id=entry.node_id,
+        exit_code=entry.exit_code,
+        ongoing=entry.ongoing,
+        ended=rfc3339nano(entry.last_seen_ns) if entry.last_seen_ns and not entry.ongoing else "",
+    )
+
+
+def rates(nodes: Sequence[Mapping[int, Usage]], query: RatesQuery, now_s: int, missing: list[MissingNode]) -> Rates:
+    """The totals of all nodes are divided by the longest time that one of them has measured. So a task that has moved
+    from a failed node does not count twice."""
+    steps = [[node[start] for node in nodes if start in node] for start in range(query.start_s, now_s, query.step_s)]
+    if steps and not steps[-1]:
+        steps.pop()  # its first sample is still to come
+
+    def series(field: str, digits: int) -> list[float | None]:
+        totals = ((sum(getattr(e, field) for e in step), max((e.seconds for e in step), default=0)) for step in steps)
+        return [round(total / seconds, digits) if seconds > 0 else None for total, seconds in totals]
+
+    return Rates(
+        start=rfc3339nano(query.start_s * NS),
+        step_seconds=query.step_s,
+        cpus=series("cpu_s", 4),
+        memory_bytes=series("memory_byte_s", 0),
+        requests_per_second=series("requests", 4),
+        errors_per_second=series("errors", 4),
+        missing=missing,
+    )

@@ -1,0 +1,124 @@
+"""The history of the whole swarm: what a node records and serves, and how a manager collects it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from api.errors import Forbidden, NotFound, ShoalError, Unavailable
+from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, MissingNode, Rates, Timeline, TimelineQuery
+from api.types.objects import Node, Service
+from base.clock import NS, Clock
+from base.supervise import OnFailure, TaskOwner, Work
+from daemon.engine import Engine
+from daemon.history import merge, usage
+from daemon.history.logs import is_outdated, nodes_of
+from daemon.history.store import HistoryStore
+from daemon.swarmwide.nodes import WAIT_S, Nodes, is_manager, name_of, within
+
+if TYPE_CHECKING:
+    from daemon.swarm.node import SwarmMember
+    from worker.peers.stream import PeerStream
+
+DEFAULT_RATES_S: Final = 3600
+
+
+class SwarmHistory:
+    """One per daemon. Queries need no leader."""
+
+    def __init__(self, engine: Engine, store: HistoryStore, clock: Clock) -> None:
+        self._engine = engine
+        self._store = store
+        self._clock = clock
+        self._member: SwarmMember | None = None
+
+    async def run(self, member: SwarmMember) -> None:
+        """A `daemon.swarm.node.MemberService`."""
+        from daemon.history import recorder, sampler  # a host without a swarm does not load the manager
+
+        async def handle(stream: PeerStream) -> None:
+            if not is_manager(member, stream):
+                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not read the history")
+            await stream.send(await self._store.read(await stream.receive(HistoryQuery)))
+
+        member.peers.serve(HISTORY_SERVICE, handle)
+        store, owner = self._store, TaskOwner("history")
+        tasks: dict[str, Work[None]] = {
+            "write": store.run,
+            "rates": partial(sampler.sample, self._engine, store, self._clock, lambda: member.agent.connected),
+            "timeline": partial(recorder.record_timeline, member, store),
+        }
+        self._member = member
+        self._engine.events.keep = partial(recorder.record_event, member.identity.node_id, store)
+        try:
+            for name, work in tasks.items():
+                owner.supervise(work, name=name, on_failure=OnFailure.RESTART)
+            await asyncio.Event().wait()
+        finally:
+            self._member = self._engine.events.keep = None
+            await owner.close()
+
+    async def timeline(self, query: TimelineQuery) -> Timeline:
+        """From all managers, so that each fills the gaps of the others. `query.node_id` may be a host name."""
+        nodes = nodes_of(self._member)
+        if query.node_id and (node := _node_named(nodes, query.node_id)) is not None:
+            query = replace(query, node_id=node.id)
+        managers = [node for node in nodes.view.all(Node) if node.manager_status is not None]
+        pages, missing = await self._ask_all(nodes, managers, HistoryQuery(timeline=query))
+        present = {service.id for service in nodes_of(self._member).view.all(Service)}
+        return merge.timeline(pages, query.limit, present, missing)
+
+    async def rates(self, *, service: str, node: str, since_ns: int) -> Rates:
+        """Of a service on all nodes or on one, or of a whole node. Raises NotFound."""
+        nodes, now_s = nodes_of(self._member), self._clock.now_ns() // NS
+        asked = nodes.view.all(Node)
+        if node:
+            if (found := _node_named(nodes, node)) is None:
+                raise NotFound(f"node {node} not found")
+            asked = [found]
+        service_id = await self._service_id(nodes, service) if service else usage.NODE
+        query = usage.query_of(service_id, since_ns // NS or now_s - DEFAULT_RATES_S, now_s)
+        pages, missing = await self._ask_all(nodes, asked, HistoryQuery(rates=query))
+        return merge.rates([page.usages for page in pages], query, now_s, missing)
+
+    async def _service_id(self, nodes: Nodes, ref: str) -> str:
+        if (service := nodes.view.get(Service, ref) or nodes.view.service_named(ref)) is not None:
+            return service.id
+        for removed in (await self.timeline(TimelineQuery(service=ref, limit=0))).services:
+            return removed.id
+        raise NotFound(f"service {ref} not found")
+
+    async def _ask_all(
+        self, nodes: Nodes, asked: Sequence[Node], query: HistoryQuery
+    ) -> tuple[list[HistoryPage], list[MissingNode]]:
+        pages, missing = list[HistoryPage](), list[MissingNode]()
+
+        async def ask(node: Node) -> None:
+            try:
+                pages.append(await within(WAIT_S, self._ask(nodes, node, query)))
+            except ShoalError as error:
+                missing.append(MissingNode(node=name_of(node), reason=error.message))
+
+        async with asyncio.TaskGroup() as group:
+            for node in asked:
+                group.create_task(ask(node), name="history/node")
+        return pages, sorted(missing, key=lambda each: each.node)
+
+    async def _ask(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
+        if node.id == nodes.own_id:
+            return await self._store.read(query)
+        if is_outdated(node):
+            raise Unavailable("it runs an older release")
+        async with nodes.connect(node, HISTORY_SERVICE) as stream:
+            await stream.send(query)
+            return await stream.receive(HistoryPage)
+
+
+def _node_named(nodes: Nodes, ref: str) -> Node | None:
+    """Of two nodes with one host name, the one that joined later."""
+    named = (node for node in nodes.view.all(Node) if ref in (node.id, name_of(node)))
+    return max(named, key=lambda node: node.meta.created_at, default=None)

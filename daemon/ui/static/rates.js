@@ -1,0 +1,75 @@
+// Charts of what a service or a node has used, from the nodes' records.
+
+import { get } from "./api.js";
+import { bytes, dateTime, el, fill, seconds, svg } from "./dom.js";
+import { polled } from "./forms.js";
+import { missingLines } from "./timeline.js";
+
+const REFRESH_MS = 15000;
+const RANGES = { "1 hour": 3600, "24 hours": 86400, "7 days": 604800 };
+const [WIDTH, HEIGHT] = [600, 60];
+
+const rounded = (value) => String(+value.toPrecision(value < 100 ? 2 : 3));
+const perSecond = (value) => `${rounded(value)}/s`;
+
+/** The path of a line of steps. It has a gap where nothing was measured. */
+export function outline(values, top) {
+  const step = WIDTH / values.length;
+  return values.map((value, at) => {
+    if (value === null) return "";
+    const y = (HEIGHT - 1 - (value / top) * (HEIGHT - 4)).toFixed(1);
+    return `${(values[at - 1] ?? null) === null ? `M${(at * step).toFixed(1)} ${y}` : `V${y}`}H${((at + 1) * step).toFixed(1)}`;
+  }).join("");
+}
+
+/** `least`: the top of the chart, unless a value is higher. */
+function chart(name, values, words, least, { Start, StepSeconds }, tone = "") {
+  const known = values.filter((value) => value !== null);
+  const [peak, last] = [Math.max(...known, 0), values.at(-1) ?? null];
+  const now = last === null ? "no data" : words(last);
+  const box = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: `chart ${tone}`, role: "img", preserveAspectRatio: "none",
+    "aria-label": `${name}: ${now}, at most ${words(peak)}` });
+  box.append(svg("path", { d: outline(values, Math.max(peak, least)) }));
+  values.forEach((value, at) => {
+    if (value === null) return;
+    const [strip, title] = [svg("rect", { x: (at * WIDTH) / values.length, width: WIDTH / values.length, height: HEIGHT }), svg("title")];
+    title.textContent = `${dateTime(seconds(Start) + at * StepSeconds)}: ${words(value)}`;
+    strip.append(title);
+    box.append(strip);
+  });
+  return el("figure", null, el("figcaption", null, el("span", null, name, " ", el("b", null, now)), el("small", null, `peak ${words(peak)}`)),
+    box, el("div.axis", null, el("small", null, dateTime(seconds(Start)).slice(0, -3)), el("small", null, "now")));
+}
+
+/** `query`: the service or node. `capacity()`: a node's CPUs and memory. `loaded` gets each response for the last hour. */
+export function rates(query, { capacity = () => null, loaded = () => {} } = {}) {
+  const charts = el("div");
+  let range = RANGES["1 hour"];
+  const buttons = Object.entries(RANGES).map(([words, span]) => el("button", { type: "button", "aria-pressed": String(span === range),
+    click: ({ target }) => {
+      range = span;
+      for (const each of buttons) each.setAttribute("aria-pressed", each === target);
+      poll.now();
+    } }, words));
+  const poll = polled(charts, REFRESH_MS, async (signal) => {
+    const hour = range === RANGES["1 hour"];
+    const found = await get("swarm/rates", hour ? query : { ...query, since: Math.floor(Date.now() / 1000) - range + 120 }, signal);
+    const host = capacity();
+    const cpu = host?.cpus ? (value) => `${Math.round((100 * value) / host.cpus)} %` : (value) => `${rounded(value)} CPUs`;
+    fill(charts, found.CPUs.some((value) => value !== null) ? el("div.charts", null,
+      chart("CPU", found.CPUs, cpu, host?.cpus || 0.01, found),
+      chart("Memory", found.MemoryBytes, bytes, host?.memory || 1, found),
+      found.RequestsPerSecond.some(Boolean) && [chart("Requests", found.RequestsPerSecond, perSecond, 0.01, found),
+        chart("Errors (5xx)", found.ErrorsPerSecond, perSecond, Math.max(...found.RequestsPerSecond), found, "bad")])
+      : el("p.quiet", null, "Nothing was measured in this time."), missingLines("The figures", found.Missing));
+    if (hour) loaded(found);
+  });
+  return { close: poll.close,
+    element: el("section", { "aria-label": "Usage" }, el("div.row", null, el("h2", null, "Usage"), buttons), charts) };
+}
+
+/** The share of the requests of the last `span` seconds that failed. */
+export function errorShare({ StepSeconds, RequestsPerSecond, ErrorsPerSecond }, span) {
+  const sum = (values) => values.slice(-Math.ceil(span / StepSeconds)).reduce((total, value) => total + (value ?? 0), 0);
+  return sum(RequestsPerSecond) ? sum(ErrorsPerSecond) / sum(RequestsPerSecond) : 0;
+}

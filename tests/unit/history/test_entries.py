@@ -1,0 +1,112 @@
+"""What the timeline says of changes and problems."""
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.objects import MISPLACED, CanaryStatus, Meta, NodeState, TaskState, TaskStatus, UpdateStatus
+from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
+from api.types.swarm import ContainerSpec, RestartPolicy, TaskSpec
+from base.clock import NS, rfc3339nano
+from daemon.history.entries import of_changes
+from daemon.history.merge import merged
+from daemon.history.problems import ProblemTracker
+from manager.store.memory import Change
+from tests.unit.manager import make
+
+WEB = make.service(2)
+NEXT = make.service(2, task=TaskSpec(container_spec=ContainerSpec(image="web:2", env=["PASSWORD=hunter2"])))
+
+
+class OneNode:
+    def get(self, kind, node_id):
+        return make.node(node_id)
+
+
+def entries(table, old, new, now=7):
+    return list(of_changes(OneNode(), [Change(1, table, (new or old).id, old, new)], now))
+
+
+def texts(table, old, new):
+    return [(each.text, each.reason, each.severity) for each in entries(table, old, new)]
+
+
+def test_an_update_names_what_it_changed_but_no_value():
+    changes = "changed image from busybox to web:2, Placement, Resources, variable PASSWORD"
+    assert texts("services", WEB, NEXT) == [("updated", changes, "")]
+    assert texts("services", WEB, make.service(5)) == [("scaled from 2 to 5", "", "")]
+    assert texts("services", WEB, replace(WEB, meta=Meta(version=9))) == []
+
+
+@pytest.mark.parametrize(
+    ("message", "text", "severity"),
+    [("manually requested rollback", "rolled back", ""), ("a task failed", "rolled back automatically", WARNING)],
+)
+def test_a_rollback_says_who_wanted_it(message, text, severity):
+    back = replace(WEB, update_status=UpdateStatus(state="rollback_started", message=message))
+    [entry] = entries("services", NEXT, back)
+    assert (entry.action, entry.text, entry.severity) == ("rollback", text, severity)
+
+
+def test_a_canary_is_deployed_and_promoted():
+    waiting = replace(NEXT, canary=CanaryStatus(promoted_spec=WEB.spec))
+    assert texts("services", WEB, waiting)[0][0] == "canary deployed"
+    assert texts("services", waiting, NEXT) == [("canary promoted", "", "")]
+
+
+def test_a_scheduled_run_is_no_deployment():
+    cron = replace(WEB, spec=replace(WEB.spec, labels={"shoal.schedule": "@daily"}))
+    run = replace(cron, spec=replace(cron.spec, task_template=replace(cron.spec.task_template, force_update=1)))
+    assert texts("services", cron, run) == []
+
+
+def test_a_node_joins_goes_down_and_returns():
+    up, down = make.node("n1"), make.node("n1", state=NodeState.DOWN)
+    nameless = replace(up, description=None)
+    steps = [(None, nameless), (nameless, up), (up, down), (down, up), (up, None)]
+    found = [(each.name, each.text) for old, new in steps for each in entries("nodes", old, new)]
+    assert found == [("host-n1", text) for text in ("joined", "is down", "is ready", "removed")]
+
+
+def test_tasks_that_fail_or_are_restarted_are_recorded():
+    def ended(state, error="", of=WEB):
+        task = make.task(of)
+        return texts("tasks", task, replace(task, status=TaskStatus(state=state, err=error)))
+
+    assert ended(TaskState.FAILED, "out of memory") == [("web.1 failed on host-n1", "out of memory", FAULT)]
+    assert ended(TaskState.COMPLETE) == [("web.1 exited on host-n1", "exit status 0", "")]
+    once = make.service(task=make.template(restart=RestartPolicy(condition="none")))
+    assert ended(TaskState.COMPLETE, of=once) == ended(TaskState.SHUTDOWN) == ended(TaskState.REJECTED, MISPLACED) == []
+
+
+def problem(severity, since_s=100, **more):
+    return Problem(about="nodes", what="down", key="k", severity=severity, since=rfc3339nano(since_s * NS), **more)
+
+
+def test_a_problem_is_written_when_it_starts_worsens_and_ends():
+    tracker = ProblemTracker()
+    steps = [(101, WARNING), (120, WARNING), (125, WARNING), (130, FAULT), (135, WARNING), (140, ""), (145, "")]
+    written = [each for at, level in steps for each in tracker.observe([problem(level)] * bool(level), at * NS)]
+    assert [(each.last_seen_ns // NS, each.severity, each.ongoing) for each in written] == [
+        (120, WARNING, True),
+        (130, FAULT, True),
+        (140, FAULT, False),
+    ]
+    assert len({(each.key, each.time_ns) for each in written}) == 1
+
+
+def test_consequences_are_in_the_timelines_of_their_services():
+    effect = ProblemEntry(about="tasks", id="svc", what="", key="e", severity=FAULT, since=rfc3339nano(NS))
+    assert [each.id for each in ProblemTracker().observe([problem(FAULT, consequences=[effect])], 200 * NS)] == [
+        "",
+        "svc",
+    ]
+
+
+def test_managers_agree_on_one_entry():
+    def seen(since_s, until_s):
+        return replace(ProblemTracker().observe([problem(FAULT, since_s)], until_s * NS)[0], ongoing=False)
+
+    found = merged([seen(100, 200), seen(103, 260), seen(900, 950)])
+    assert [(each.time_ns // NS, each.last_seen_ns // NS) for each in found] == [(900, 950), (100, 260)]
+    removals = [*entries("services", WEB, None, now=500), *entries("services", WEB, None, now=20)]
+    assert [each.time_ns for each in merged(removals)] == [20]
