@@ -17,6 +17,7 @@ from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, 
 from api.types.objects import Service
 from api.types.overview import FAULT, Problem, ProblemEntry, flattened
 from api.types.stacks import STACK_LABEL
+from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
 from manager.spec.checks import check_of
 from manager.store.view import View
@@ -131,7 +132,9 @@ def _with_related(incident: Incident, timers: Timers, delay_ns: int, now: int) -
 
 
 def _shortened(problem: Entry) -> Entry:
-    return replace(problem, what=problem.what[:TEXT_MAX], why=problem.why[:TEXT_MAX], hint=problem.hint[:TEXT_MAX])
+    """Also without the credentials that an error may quote."""
+    what, why, hint = (without_logins(text)[:TEXT_MAX] for text in (problem.what, problem.why, problem.hint))
+    return replace(problem, what=what, why=why, hint=hint)
 
 
 def _messages(status: str, problems: list[Problem], origin: Origin, now: int) -> list[Message]:

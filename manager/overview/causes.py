@@ -115,3 +115,5 @@ def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
             last = max((each for each in slot if each.node_id), key=lambda each: each.meta.created_at, default=None)
             if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
                 yield last.node_id
+            suited = [node.id for node in view.all(Node) if meets(node, task.spec)]
+            yield from suited if down.keys() >= set(suited) else ()

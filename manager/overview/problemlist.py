@@ -99,7 +99,7 @@ class ProblemList:
     def _all(self) -> list[Problem]:
         view = self._store.view()
         found = judge(view, view.all(Service), self._observations(), self._store.clock.now_ns())
-        return grouped(view, self.stamped(found))
+        return grouped(view, self._stamped(found))
 
     async def look(self) -> list[Problem]:
         """As `problems`, but cheap enough for every second: services without a change are judged once."""
@@ -113,10 +113,9 @@ class ProblemList:
                 found += of_service(view, service, now)
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        return grouped(view, self.stamped(judge(view, [], self._observations(), now) + found))
+        return grouped(view, self._stamped(judge(view, [], self._observations(), now) + found))
 
-    def stamped(self, problems: Iterable[Problem]) -> list[Problem]:
-        """See `StartTimes.stamped`."""
+    def _stamped(self, problems: Iterable[Problem]) -> list[Problem]:
         return self._start_times.stamped(problems, self._store.clock.now_ns())
 
     def leading(self) -> str:

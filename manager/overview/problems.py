@@ -36,7 +36,7 @@ from manager.overview.ignoredlabels import HINT, label_problems
 from manager.overview.localvolumes import moves, services_with_data
 from manager.overview.publishedports import port_problems
 from manager.spec import updatestatus
-from manager.spec.checks import as_warning, key, node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
 
@@ -100,7 +100,16 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += port_problems(view, observations.usages)
     found += label_problems(view)
     found += alert_problems(view)
+    found = [as_warning(each) if _is_away(view, each, now) else each for each in found]
     return found + [problem for each in services for problem in of_service(view, each, now)]
+
+
+def _is_away(view: View, problem: Problem, now: int) -> bool:
+    """Whether requests fail because the service's nodes reboot, although they do not count as down yet."""
+    if check_of(problem) not in ("route", "http-errors"):
+        return False
+    nodes = [view.get(Node, task.node_id) for task in view.tasks_of_service(problem.id) if task.wanted]
+    return bool(nodes) and all(node is not None and now < node.away_until for node in nodes)
 
 
 def _leaderless(observations: Observations) -> Iterator[Problem]:

@@ -13,6 +13,8 @@ from manager.spec.checks import CHECKS, check_of
 
 RETURN_NS: Final = 60 * NS
 """A problem that returns within this time is the same problem."""
+GAP_NS: Final = 8 * NS
+"""More than the time between two looks. After a gap, a grace period that has not ended begins again."""
 
 
 class StartTimes:
@@ -20,6 +22,7 @@ class StartTimes:
         self.times: dict[str, int] = {}
         """By key, ns."""
         self._seen: dict[str, int] = {}
+        self._grace_began: dict[str, int] = {}
 
     def adopt(self, times: Mapping[str, int], now: int) -> None:
         """Take the leader's times, or those from before a restart."""
@@ -30,11 +33,15 @@ class StartTimes:
         """The problems with their start times. One within the grace period of its check is a warning."""
         for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
             del self._seen[key], self.times[key]
+            self._grace_began.pop(key, None)
         found = []
         for problem in problems:
             grace_ns = CHECKS[check_of(problem)].grace_s * NS
             since = self.times.setdefault(problem.key, now - now % NS)
-            self._seen[problem.key] = now
-            severity = WARNING if grace_ns and now - since < grace_ns else problem.severity
+            began, seen = self._grace_began.get(problem.key, since), self._seen.get(problem.key, now)
+            if now - seen > GAP_NS and seen - began < grace_ns:
+                began = now
+            self._seen[problem.key], self._grace_began[problem.key] = now, began
+            severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found

@@ -13,12 +13,12 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from typing import TypeVar
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from api.errors import Unavailable
 from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
-from api.types.overview import OverviewMessage, Problem
+from api.types.overview import OverviewMessage, Problem, flattened
 from api.types.servicestatus import ServiceReport
 from api.wire import httplabels
 from manager.httpproxy.report import route_report, swarm_report
@@ -144,7 +144,13 @@ class OverviewWatch:
         usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
         found = [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
-        return [replace(each, problems=self._problem_list.stamped(each.problems)) for each in found]
+        listed: dict[str, dict[str, Problem]] = {}
+        for problem in flattened(await self._problem_list.look()):
+            listed.setdefault(problem.id, {})[problem.key] = replace(Problem(**asdict(problem)), consequences=[])
+        return [
+            replace(each, problems=[*({x.key: x for x in each.problems} | listed.get(each.id, {})).values()])
+            for each in found
+        ]
 
     async def http_report(self) -> HttpReport:
         usages = await self._node_health.usages()

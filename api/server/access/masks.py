@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-HIDDEN: Final = "<hidden>"
+from api.wire import logins
+
+HIDDEN: Final = logins.HIDDEN
 _BACKUP_COMMAND: Final = "shoal.backup.command"
-_URL_LOGIN = re.compile(r'(?<=://)[^/\s"]+(?=@)')
-_PASSWORD = re.compile(r'\b(pass(?:word|wd)?\d?|secret|token)=[^,\s"\\]+', re.IGNORECASE)
 
 
 def public(value: Any) -> Any:
@@ -57,7 +57,7 @@ def message(value: Any) -> Any:
     """URLs and error messages, without logins and the passwords among mount options."""
     if isinstance(value, list):
         return [message(each) for each in value]
-    return _PASSWORD.sub(rf"\1={HIDDEN}", _URL_LOGIN.sub(HIDDEN, value))
+    return logins.without_logins(value)
 
 
 def proxy(value: str) -> str:

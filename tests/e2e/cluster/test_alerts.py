@@ -11,17 +11,17 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
 
 import pytest
 
 from api.types.overview import FAULT
 from base.clock import NS, parse_time
-from lab import swarm
+from lab import cgroups, swarm
 from lab.lab import Lab, running
 from lab.network import REGISTRY
-from lab.paths import VENV_BIN
+from lab.paths import CGROUP, VENV_BIN
 from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
@@ -134,6 +134,13 @@ class Drill:
         with subprocess.Popen(self.lab.command(host, script), env=self.lab.environment(), stdin=subprocess.PIPE):
             yield
 
+    def requests(self, *services: str, path: str) -> AbstractContextManager[None]:
+        """One for each service every second, through the proxy of m2."""
+        curl = f"curl -sm5 -H Host:$site.test http://{self.lab.host('m2').address}{path}"
+        return self.background(
+            "registry", "sh", "-c", f"while sleep 1; do for site in {' '.join(services)}; do {curl}; done; done"
+        )
+
 
 def name_of(problem: Mapping[str, Any]) -> str:
     return f"{problem['Key'].partition('/')[0]}:{problem.get('Name', '')}"
@@ -211,18 +218,23 @@ def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
     drill.create("periodic", "--restart-delay=30s", "busybox", "sleep", "2")
     drill.create("cron", "--mode=replicated-job", "--label=shoal.schedule=* * * * *", "busybox", "true")
     drill.create("job", "--mode=replicated-job", "busybox", "true")
-    drill.wait_running("web", "agent", "pinned", "cache")
+    drill.create("canary", "--label=shoal.canary=1", "--replicas=2", *SLEEP)
+    drill.create("moves", "--label=shoal.volumes=move", "--mount=src=moves,dst=/data", *SLEEP, on="m3")
+    drill.wait_running("web", "agent", "pinned", "cache", "canary", "moves")
+    drill.update("canary", "--env-add=A=1")
+    drill.update("moves", "--constraint-rm=node.hostname==m3", "--constraint-add=node.hostname==m2")
     for change in ("--env-add=A=1", "--replicas=0", "--replicas=2"):
         drill.update("web", change)
         if change != "--replicas=0":
             drill.wait_running("web")
 
-    for _ in range(3):
-        lab.shut_down("w1")
-        assert drill.wait_down("w1")["Severity"] == "warning"
-        lab.start("w1")
-        swarm.wait_ready(lab, 4)
-        drill.wait_running("pinned", "agent")
+    with drill.requests("web", "pinned", path="/"):
+        for _ in range(3):
+            lab.shut_down("w1")
+            assert drill.wait_down("w1")["Severity"] == "warning"
+            lab.start("w1")
+            swarm.wait_ready(lab, 4)
+            drill.wait_running("pinned", "agent")
 
     docker.ok("node", "update", "--availability=drain", "w1")
     lab.power_off("w1")
@@ -241,7 +253,8 @@ def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
     swarm.wait_ready(lab, 4)
     for node in ("w1", "m3"):
         docker.ok("node", "update", "--availability=active", node)
-    drill.wait_running("slow", "web", "agent", "pinned", "cache")
+    drill.wait_running("slow", "web", "agent", "pinned", "cache", "moves")
+    assert docker.ok("service", "ps", "--format={{.Node}}", "moves").split()[0] == "m2"
     drill.expect_silence()
 
 
@@ -279,9 +292,7 @@ def test_incidents_of_services(drill: Drill) -> None:
         "update:rollback": "The update of rollback failed, and was rolled back",
         "log-receiver:logs": "logs: the syslog receiver of its logs is unreachable",
     }
-    url = f"http://{drill.lab.host('m2').address}/cgi-bin/x"
-    requests = f"while sleep 1; do for site in errors port; do curl -sm5 -H Host:$site.test {url}; done; done"
-    with drill.background("registry", "sh", "-c", requests):
+    with drill.requests("errors", "port", path="/cgi-bin/x"):
         drill.expect_faults(incidents, timeout_s=270)
         drill.lab.stop(leader := drill.leader())  # a new leader repeats nothing
         drill.lab.start(leader)
@@ -334,6 +345,25 @@ def test_incidents_of_hosts(drill: Drill) -> None:
     drill.sh("w1", f"mount -o remount,size=8g,nr_inodes=1m {DATA}")
     drill.sh("m3", "nft delete table inet drill")
     drill.expect_resolutions(incidents)
+
+
+@pytest.mark.thorough
+def test_a_host_at_its_memory_limit(drill: Drill) -> None:
+    drill.alerts("set --delay 10s")
+    hierarchy = next(each for each in cgroups.hierarchies() if each.v2 or "memory" in each.options)
+    limit = (
+        hierarchy.mount / CGROUP / drill.lab.name / "m3" / ("memory.max" if hierarchy.v2 else "memory.limit_in_bytes")
+    )
+    drill.sh("m3", "mkdir /run/big && mount -t tmpfs -o size=2g x /run/big && fallocate -l 1g /run/big/file")
+    measure = "from daemon.hostchecks.loop import *; print(cgroup_memory(CGROUPS)[0])"
+    used = int(drill.sh("m3", f"{sys.executable} -c '{measure}'"))  # includes about 3 % for this process
+    limit.write_text(str(used))
+    try:
+        drill.expect_faults(incident := {"memory:m3": "% of the memory"})
+    finally:
+        limit.write_text("max" if hierarchy.v2 else "-1")
+        drill.sh("m3", "umount /run/big")
+    drill.expect_resolutions(incident)
 
 
 @pytest.mark.thorough

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from base64 import b64encode
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from api.errors import NotFound, Upstream
-from api.types.auth import AuthConfig
+from api.types.auth import AuthConfig, login_digest
+from tests.unit.manager import make
 from worker.exec import images
 from worker.exec.images import FRESH_S, SILENT_S, TaskImages
 
@@ -127,3 +130,16 @@ async def test_an_operator_can_have_local_images_without_a_question(monkeypatch:
     assert not store.pulls
     await TaskImages(store).ensure("b", None)
     assert store.pulls == ["b"], "what is missing is pulled all the same"
+
+
+async def test_a_refused_login_is_remembered_while_the_local_image_hides_it() -> None:
+    store, clock = Store("busybox"), Clock()
+    found, login = TaskImages(store, clock), b64encode(b'{"username": "ci", "password": "old"}').decode()
+    store.fails = NotFound("pull access denied for busybox")
+    await found.for_task(task := make.task(make.service()))
+    assert found.refused_logins == {}
+    await found.for_task(task := replace(task, registry_auth=login))
+    assert found.refused_logins == {task.service_id: (login_digest(login), "pull access denied for busybox")}
+    store.fails, clock.now = None, clock.now + SILENT_S + 1
+    await found.for_task(task)
+    assert found.refused_logins == {}

@@ -139,3 +139,10 @@ def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBod
     with pytest.raises(InvalidArgument) as refused:
         validate.destination(body)
     assert "hidden" not in refused.value.message
+
+
+def test_credentials_in_an_error_are_not_sent() -> None:
+    timers = decide.Timers(NOW)
+    timers.look([replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")], 0, NOW)
+    (message,) = decide.planned(Mailbox(), timers, lambda fault: True, ORIGIN, 0, NOW).queue
+    assert message.problems[0].why == "failed to mount: user=a,password=<hidden> at smb://<hidden>@nas"

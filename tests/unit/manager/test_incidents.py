@@ -243,3 +243,14 @@ def test_lasting_server_errors_are_a_fault(readings: list[tuple[int, int]], said
         total, now = RequestCounts(total.requests + requests, total.errors + errors), NOW + 5 * number * NS
         rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={web.id: total}))}, now)
     assert [each.what for each in rates.problems(store, now)] == said
+
+
+def test_requests_that_fail_while_their_only_node_reboots_are_no_fault() -> None:
+    web = with_labels(make.service(), ROUTE)
+    items, usages = (web, make.task(web, on="n2")), {"n1": NodeUsage(http_proxy=ProxyUsage(unreachable=[web.id]))}
+    assert faults(make.node("n2"), *items, usages=usages) == ["Requests for web get a 503"]
+    assert faults(make.node("n2", away_until=NOW + NS), *items, usages=usages) == []
+
+
+def test_a_new_task_that_only_a_lost_node_can_run_is_its_consequence() -> None:
+    assert [each.key for each in listed(make.node("n2", state=NodeState.DOWN), PINNED, WAITS)] == ["node-down/n2"]

@@ -38,7 +38,8 @@ def test_a_follower_takes_the_start_times_of_the_leader() -> None:
 
 def test_an_election_is_a_warning_and_a_lost_quorum_a_fault() -> None:
     times, leaderless = StartTimes(), [swarm_problem("no-leader", "The swarm has no leader")]
-    assert [times.stamped(leaderless, NOW + age * NS)[0].severity for age in (0, 5, 20)] == [WARNING, WARNING, FAULT]
+    severities = [times.stamped(leaderless, NOW + age * NS)[0].severity for age in (0, 3, 40, 46, 52, 58, 80)]
+    assert severities == [WARNING] * 5 + [FAULT] * 2
 
 
 def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
