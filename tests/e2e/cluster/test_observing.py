@@ -257,4 +257,6 @@ async def test_page_doctor_and_metrics_tell_the_same_of_a_node_that_comes_and_go
         until(lambda: not settled(three, 4), timeout_s=30, what="w1 to be missed")
         three.start("w1")
         until_settled(three, 4, timeout_s=30)
-    await told_alike(three, {("nodes", "w1"): "Node w1 is flapping: down "})
+    # The earlier tests may have taken a manager down as often.
+    others = [each["Name"] for each in cli(three).http("GET", "/swarm/troubles").value if "flapping/" in each["Key"]]
+    await told_alike(three, {("nodes", name): f"Node {name} is flapping: down " for name in ("w1", *others)})
