@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from api.types.naming import docker_name
 
@@ -123,6 +124,16 @@ class ProblemEntry(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name
 class Problem(ProblemEntry, kw_only=True, frozen=True):
     consequences: list[ProblemEntry] = []
     """The problems that this one causes."""
+    cause: str = ""
+    """In a `complete` list: the key of the problem that has this one among its consequences."""
+
+
+def complete(problems: Iterable[Problem]) -> list[Problem]:
+    """A grouped list, with each consequence also as an entry of its own: clients of 0.2.0 look only there."""
+    found = []
+    for problem in problems:
+        found += [problem, *(replace(Problem(**asdict(each)), cause=problem.key) for each in problem.consequences)]
+    return found
 
 
 def flattened(problems: Iterable[Problem]) -> list[ProblemEntry]:

@@ -175,7 +175,7 @@ def _unsilence(client: Client, given: argparse.Namespace) -> str:
 
 
 def _show(client: Client, given: argparse.Namespace) -> str:
-    content, problems = client.request("GET", "/swarm/alerts"), client.request("GET", "/swarm/troubles")
+    content, problems = client.request("GET", "/swarm/alerts"), client.request("GET", "/swarm/troubles", grouped=1)
     if given.json:
         return output.as_json(msgspec.json.decode(content) | {"Problems": msgspec.json.decode(problems)})
     report = decode(content, AlertsReport)

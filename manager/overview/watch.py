@@ -13,12 +13,12 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from typing import TypeVar
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from api.errors import Unavailable
 from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
-from api.types.overview import OverviewMessage, Problem, flattened
+from api.types.overview import OverviewMessage, Problem, complete
 from api.types.servicestatus import ServiceReport
 from api.wire import httplabels
 from manager.httpproxy.report import route_report, swarm_report
@@ -129,7 +129,7 @@ class OverviewWatch:
 
     async def _emit_problems(self) -> None:
         """All that is wrong, if that has changed."""
-        found = await self._problem_list.look()
+        found = complete(await self._problem_list.look())
         if found != self._problems:
             self._problems = found
             self._emit(OverviewMessage(problems=found))
@@ -145,8 +145,8 @@ class OverviewWatch:
         view, now = self._store.view(), self._store.clock.now_ns()
         found = [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
         listed: dict[str, dict[str, Problem]] = {}
-        for problem in flattened(await self._problem_list.look()):
-            listed.setdefault(problem.id, {})[problem.key] = replace(Problem(**asdict(problem)), consequences=[])
+        for problem in complete(await self._problem_list.look()):
+            listed.setdefault(problem.id, {})[problem.key] = replace(problem, consequences=[])
         return [
             replace(each, problems=[*({x.key: x for x in each.problems} | listed.get(each.id, {})).values()])
             for each in found

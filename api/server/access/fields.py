@@ -165,7 +165,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "network.NetworkTask": Fields("Name EndpointID EndpointIP Info"),
     "network.SubnetStatus": Fields("IPsInUse DynamicIPsAvailable"),
     "overview.Problem": Fields(
-        "About Kind ID Name Key Severity Since Consequences", What=message, Why=message, Cure=message
+        "About Kind ID Name Key Severity Since Consequences Cause", What=message, Why=message, Cure=message
     ),
     "overview.ProblemEntry": Fields("About Kind ID Name Key Severity Since", What=message, Why=message, Cure=message),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),

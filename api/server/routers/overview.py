@@ -7,7 +7,8 @@ from contextlib import aclosing
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
-from api.server.http import Route, raw_stream, reply, text
+from api.server.http import Route, flag, raw_stream, reply, text
+from api.types.overview import complete
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -21,7 +22,8 @@ def routes(backend: ClusterBackend) -> list[Route]:
         return response
 
     async def problems(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.control().problems())
+        found = await backend.control().problems()
+        return reply(request, found if flag(request, "grouped") else complete(found))
 
     async def status(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.control().service_reports(text(request, "service")))

@@ -125,5 +125,5 @@ async def _ask_managers(client: DaemonClient) -> tuple[list[NodeView], list[Prob
     except ShoalError as error:
         return [], None, error.message
     with suppress(Unavailable):
-        return nodes, await client.get("/swarm/troubles", list[Problem]), ""
+        return nodes, await client.get("/swarm/troubles?grouped=1", list[Problem]), ""
     return nodes, None, ""  # a daemon of an older release

@@ -76,8 +76,8 @@ export class Model {
     if ("Leader" in message) [this.leader, this.touched.all] = [message.Leader, true];
     if (message.Silent) [this.silent, this.touched.all] = [new Set(message.Silent), true];
     if (message.Troubles) {
-      this.problems = message.Troubles;
-      const all = message.Troubles.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
+      this.problems = message.Troubles.filter((trouble) => !trouble.Cause);
+      const all = this.problems.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
       for (const { ID } of [...this.wrong, ...all]) this.touched.services.add(ID);
       this.wrong = all.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.objects import NodeState, TaskState
-from api.types.overview import FAULT, WARNING, flattened
+from api.types.overview import FAULT, WARNING, complete
 from base.clock import NS, parse_time
 from manager.overview.causes import grouped
 from manager.overview.problems import Observations, judge
@@ -50,4 +50,5 @@ def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
         store = view(web, make.node("n1"), make.node("n2", state=state), lost, waits)
         found = grouped(store, judge(store, [web], Observations("n1"), NOW))
         assert [each.key for each in found] == keys
-        assert flattened(found)[-1].what == "web is missing 1 task"
+        (own,) = [each for each in complete(found) if each.name == "web"]
+        assert (own.what, own.cause) == ("web is missing 1 task", "node-down/n2" * (state is NodeState.DOWN))
