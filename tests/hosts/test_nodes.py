@@ -28,7 +28,7 @@ services:
     command: httpd -f -h /etc
     healthcheck: {test: wget -qO- 127.0.0.1/hostname, interval: 1s}
     deploy:
-      replicas: 1
+      replicas: 2
       update_config: {order: start-first}
       labels: {shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: internal}
 """
@@ -184,6 +184,7 @@ def test_new_hosts_become_a_site_that_is_upgraded_and_rebooted(package, old_pack
         with site.without_failed_requests(*ADDRESSES):
             assert "WireGuard is on" in laptop.shoal("wireguard", "on")
 
+        laptop.run("docker", "service", "scale", "shop_web=1")  # its node needs a drain
         assert "rebooted 0 of 3" in site.node("reboot", "--if-required")
         with site.restarting() as order, site.without_failed_requests("abc"):
             assert "rebooted 3 of 3" in site.node("reboot")

@@ -3,7 +3,8 @@
 crun refuses to run if /sys/fs/cgroup/unified is mounted beside v1 controllers. In this case the daemon takes a mount
 namespace of its own and unmounts the directory, before it has any thread; monitors and containers inherit the view. A
 restarted daemon joins the namespace of the monitors still alive, because the overlay mounts of their containers and
-plugins are visible only there. On hosts with pure v1 or v2 cgroups nothing is done.
+plugins are visible only there. Without monitors it joins the HTTP proxy, whose overlay network is mounted there. On
+hosts with pure v1 or v2 cgroups nothing is done.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ MNT_DETACH = 2
 UNIFIED = Path("/sys/fs/cgroup/unified")
 MONITORS = ("m/*/monitor.pid", "p/m/*/monitor.pid")
 """Of containers and of plugins, below the exec root."""
+PROXY_PID, PROXY_CONFIG = "http/haproxy.pid", "http/haproxy.cfg"
 
 
 def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
@@ -36,6 +38,8 @@ def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
         return _join(monitor)
     if not is_hybrid():
         return False
+    if exec_root is not None and (proxy := _live_proxy(exec_root)) is not None:
+        return _join(proxy)
     if libc.unshare(CLONE_NEWNS) != 0:
         raise last_error("unshare(CLONE_NEWNS)")
     # Mounts of the machine still arrive here, ours stay here.
@@ -66,6 +70,17 @@ def _live_monitor(exec_root: Path) -> int | None:
         except (OSError, ValueError):
             continue  # the monitor has ended
     return None
+
+
+def _live_proxy(exec_root: Path) -> int | None:
+    """A container's process may have the same arguments, but not our PID namespace."""
+    try:
+        pid = int((exec_root / PROXY_PID).read_text())
+        is_ours = os.fsencode(exec_root / PROXY_CONFIG) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        shared = [os.path.samefile(f"/proc/{pid}/ns/{each}", f"/proc/self/ns/{each}") for each in ("pid", "mnt")]
+    except (OSError, ValueError):
+        return None
+    return pid if is_ours and shared == [True, False] else None
 
 
 def _join(pid: int) -> bool:
