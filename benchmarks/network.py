@@ -132,8 +132,8 @@ def serve(lab: Lab, inside: list[str], address: str) -> "subprocess.Popen[str]":
     return server
 
 
-def send(lab: Lab, inside: list[str], address: str) -> float:
-    argv = (*inside, sys.executable, "-I", "-c", CLIENT, address, str(PORT), str(BYTES))
+def send(lab: Lab, inside: list[str], address: str, size: int = BYTES) -> float:
+    argv = (*inside, sys.executable, "-I", "-c", CLIENT, address, str(PORT), str(size))
     done = lab.run("w1", *argv, timeout_s=120)
     assert done.returncode == 0, done.stderr
     return float(done.stdout)

@@ -47,6 +47,8 @@ def main() -> int:
     network = commands.add_parser("network", help="swarm networks: between hosts, one update among many, to every node")
     network.add_argument("--turns", type=int, default=7, help="transfers of each kind (default 7)")
     network.add_argument("--reach", type=int, default=10, help="services to wait for (default 10)")
+    wireguard = commands.add_parser("wireguard", help="throughput of an overlay inside WireGuard")
+    wireguard.add_argument("--turns", type=int, default=7, help="transfers of each kind (default 7)")
     simulated = commands.add_parser("simulated", help="a service on simulated nodes, by a real manager over gRPC")
     simulated.add_argument("--nodes", type=int, default=100)
     simulated.add_argument("--tasks", type=int, default=1_000)
@@ -110,6 +112,7 @@ def main() -> int:
     from benchmarks import start as start_benchmark
     from benchmarks import store as store_benchmark
     from benchmarks import volumes as volumes_benchmark
+    from benchmarks import wireguard as wireguard_benchmark
     from lab.paths import LabError
 
     try:
@@ -151,6 +154,8 @@ def main() -> int:
             images_benchmark.run(turns=arguments.turns, size_mb=arguments.size, memory_mb=arguments.memory)
         elif arguments.what == "network":
             network_benchmark.run(turns=arguments.turns, reach=arguments.reach)
+        elif arguments.what == "wireguard":
+            wireguard_benchmark.run(turns=arguments.turns)
         elif arguments.what == "outage":
             outage_benchmark.run(turns=arguments.turns, engines=arguments.engines, only=arguments.only)
         elif arguments.what == "https":
