@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
+from api.types.wireguard import LINK as WIREGUARD_LINK
 from base.hostport import host_of, joined, split
 from daemon.swarm.state import NodeState
 from worker.engine.networks.kernel.hostaddresses import address_of
@@ -30,6 +31,8 @@ _PASSING = 0x01 | 0x08 | 0x20 | 0x40
 _ADVERTISED = "advertise address must be a non-zero IP address or network interface (with optional port number)"
 
 _OF_CONTAINERS = re.compile(r"br-[0-9a-f]{12}|docker0|docker_gwbridge|shoal[0-9]+")
+_NOT_FOR_PEERS = ("lo", WIREGUARD_LINK)
+"""WireGuard's link can be up before the host's own, and Raft must stay outside it."""
 
 
 class Interfaces(dict[str, str]):
@@ -66,7 +69,11 @@ class Interfaces(dict[str, str]):
         return {name: address for name, address in real.items() if name not in self.bridges} or real
 
     def _real(self, known: Mapping[str, str]) -> dict[str, str]:
-        return {name: address for name, address in known.items() if name != "lo" and not _OF_CONTAINERS.fullmatch(name)}
+        return {
+            name: address
+            for name, address in known.items()
+            if name not in _NOT_FOR_PEERS and not _OF_CONTAINERS.fullmatch(name)
+        }
 
 
 def interface_addresses() -> Interfaces:

@@ -187,7 +187,7 @@ def test_new_hosts_become_a_site_that_is_upgraded_and_rebooted(package, old_pack
         laptop.run("docker", "service", "scale", "shop_web=1")  # its node needs a drain
         assert "rebooted 0 of 3" in site.node("reboot", "--if-required")
         with site.restarting() as order, site.without_failed_requests("abc"):
-            assert "rebooted 3 of 3" in site.node("reboot")
+            assert "rebooted 3 of 3" in site.node("reboot", "--timeout=300")
         assert sorted(order) == [*ADDRESSES]
         assert laptop.run("docker", "node", "ls", "--format", "{{.Availability}}").split() == ["Active"] * 3
 

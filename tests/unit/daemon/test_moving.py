@@ -30,6 +30,8 @@ def state(**fields: str | bool) -> NodeState:
         (state(requested_advertise=OLD, advertise_local=True), "", {"eth0": NEW}, NEW),  # it was, and is no more
         (state(requested_advertise=OLD), NEW, {"eth0": NEW}, NEW),  # until the operator says otherwise
         (state(requested_advertise=OLD, default_advertise=NEW), NEW, {"eth0": NEW}, OLD),
+        (state(), "", {"shoal-wg": "198.18.0.1"}, OLD),
+        (state(), "", {"shoal-wg": "198.18.0.1", "eth0": NEW}, NEW),
     ],
 )
 def test_the_address_that_others_are_reported(
