@@ -238,7 +238,11 @@ def test_changed_runs_only_the_on_request_tests_of_the_changes(tree: Path) -> No
     git = ("git", "-c", "user.name=test", "-c", "user.email=test@example.test", "-c", "commit.gpgsign=false")
     for words in (("init", "-q"), ("add", "."), ("commit", "-qm", "first")):
         subprocess.run([*git, *words], cwd=tree, check=True, capture_output=True)
-    assert run(tree, "--changed", "HEAD")[:2] == (0, "test: no on-request tests belong to the changes since HEAD\n")
+    assert run(tree, "--changed", "HEAD")[:2] == (
+        0,
+        "test: no on-request tests of the selected stages belong to the changes since HEAD\n",
+    )
+    assert run(tree, "--only", "lint", "--only", "unit")[0] == 2
     assert run(tree, "--changed", "absent")[0] == 2
     (tree / "cli/swarm/deploy").mkdir(parents=True)
     (tree / "cli/swarm/deploy/new.py").touch()
