@@ -177,8 +177,9 @@ def test_a_volume_is_restored(laptop, tmp_path):
     laptop.api.ok("POST", "/secrets/create", {"Name": "restic", "Data": secret})
     laptop.project.replace("compose.yaml", "deploy: {update_config", f"deploy: {{labels: {labels}, update_config")
     laptop.run("deploy", "shop", "db")
-    laptop.run("exec", "shop_db", "--", "sh", "-c", "echo saved >/data/row")
-    laptop.run("volume", "backup", "shop_db")
+    for text in ("outdated", "saved"):
+        laptop.run("exec", "shop_db", "--", "sh", "-c", f"echo {text} >/data/row")
+        laptop.run("volume", "backup", "shop_db")
     laptop.run("exec", "shop_db", "--", "rm", "/data/row")
     assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace").stderr
     until(
