@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -22,9 +23,15 @@ def docker_with_compose() -> Iterator[Path]:
     """A directory for the PATH, whose `docker` finds Compose for any user and without a home directory."""
     with tempfile.TemporaryDirectory() as name:
         (directory := Path(name)).chmod(0o755)
-        plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
+        # Copies, because other users may be unable to enter the clone.
+        cli = shutil.copy(newer("docker"), directory / "cli")
+        plugins = {
+            "cliPluginsExtraDirs": [
+                str(shutil.copytree(NEWER / "usr/libexec/docker/cli-plugins", directory / "plugins"))
+            ]
+        }
         (directory / "config.json").write_text(json.dumps(plugins))
-        (directory / "docker").write_text(f'#!/bin/sh\nDOCKER_CONFIG={directory} exec {newer("docker")} "$@"\n')
+        (directory / "docker").write_text(f'#!/bin/sh\nDOCKER_CONFIG={directory} exec {cli} "$@"\n')
         (directory / "docker").chmod(0o755)
         yield directory
 
