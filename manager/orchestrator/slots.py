@@ -230,7 +230,8 @@ def make_task(context: Context, slot: Slot) -> Task:
         home=_home(service, slot),
         stop_first=service.job is None and not starts_first(service),
     )
-    task = _after_crashes(context, _after_failures(task, slot.newest), slot.newest)
+    if slot.newest is not None and not _ended_with_host(context, slot.newest):
+        task = _after_crashes(_after_failures(task, slot.newest), slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
 
@@ -261,13 +262,17 @@ def _after_failures(task: Task, last: Task | None) -> Task:
     return msgspec.structs.replace(task, failures=last.failures + 1, failing_since=since)
 
 
-def _after_crashes(context: Context, task: Task, last: Task | None) -> Task:
-    """The task with its predecessor's count of crashes. An end with its host's shutdown is no crash."""
+def _ended_with_host(context: Context, task: Task) -> bool:
+    """That is neither a failure of the service nor a crash."""
+    node = context.nodes.get(task.node_id)
+    return lost_with_node(task) or (node is not None and 0 < task.status.timestamp <= node.away_until)
+
+
+def _after_crashes(task: Task, last: Task | None) -> Task:
+    """The task with its predecessor's count of crashes."""
     if last is None or last.status.state not in FAILURES or not specs_equal(last.spec, task.spec):
         return task
-    status, node = last.status, context.nodes.get(last.node_id)
-    if lost_with_node(last) or (node is not None and status.timestamp <= node.away_until):
-        return task
+    status = last.status
     if not last.crashes or (status.ran_at and status.timestamp - status.ran_at >= RECOVERED_NS):
         return msgspec.structs.replace(task, crashes=1, crashing_since=status.timestamp)
     return msgspec.structs.replace(task, crashes=last.crashes + 1, crashing_since=last.crashing_since)
