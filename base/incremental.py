@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
+from itertools import compress
+from operator import is_not
 from typing import Generic, TypeVar
 
 K = TypeVar("K", bound=Hashable)
@@ -45,17 +47,25 @@ class Merged(Generic[K, V]):
         return changed
 
 
+def replaced(before: Mapping[str, V], now: Mapping[str, V]) -> list[str]:
+    """The keys of `now` that `before` lacks, or has with another object. Runs no Python code for each key."""
+    return list(compress(now, map(is_not, now.values(), map(before.get, now))))
+
+
 class Seen(Generic[V]):
     """Finds the changes in a mapping of immutable objects, by identity."""
 
     def __init__(self) -> None:
-        self.objects: dict[str, V] = {}
+        self._objects: dict[str, V] = {}
 
     def changes(self, now: Mapping[str, V]) -> dict[str, V | None]:
         """The new and changed objects since the last call; None for a removed one."""
-        before = self.objects
-        if now == before:
+        seen = self._objects
+        if now == seen:
             return {}
-        self.objects = dict(now)
-        changed: dict[str, V | None] = dict.fromkeys(before.keys() - now.keys())
-        return changed | {key: each for key, each in now.items() if before.get(key) is not each}
+        changed = {key: now[key] for key in replaced(seen, now)}
+        seen.update(changed)
+        gone: dict[str, V | None] = dict.fromkeys(seen.keys() - now.keys() if len(seen) > len(now) else ())
+        for key in gone:
+            del seen[key]
+        return gone | changed

@@ -123,6 +123,8 @@ class Health:
         return bool(self._failures) and any(each.object_id for each in self.problems())
 
     def problems(self) -> list[Problem]:
+        if not self._failures and not self.busy_since:  # nearly all tasks, and each container has several
+            return []
         now = time.monotonic()
         self._expire(now)
         found = [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, Waiting
@@ -21,10 +21,12 @@ _STEPS = {
 }
 
 
-def waiting(tasks: Iterable[Task]) -> list[Waiting]:
+def waiting(tasks: Collection[Task]) -> list[Waiting]:
     """`tasks`: all tasks of a service. Returns tasks that shall run and don't, by their slot."""
     by_slot: dict[object, list[Task]] = {}
-    for task in sorted(tasks, key=lambda task: task.meta.created_at):
+    serving = {task.slot or task.node_id for task in tasks if task.status.state is TaskState.RUNNING and task.wanted}
+    others = [task for task in tasks if (task.slot or task.node_id) not in serving]
+    for task in sorted(others, key=lambda task: task.meta.created_at):
         by_slot.setdefault(task.slot or task.node_id, []).append(task)
     found = [entry for slot in by_slot.values() if (entry := _of(slot)) is not None]
     return sorted(found, key=lambda entry: (entry.slot, entry.node_id))
@@ -69,12 +71,10 @@ def _failed_predecessor(slot: list[Task], task: Task) -> Task | None:
 
 
 def _of(slot: list[Task]) -> Waiting | None:
-    """`slot`: the slot's tasks, the newest last."""
+    """`slot`: the tasks of a slot that does not serve, the newest last."""
     wanted = [task for task in slot if task.wanted]
     if not wanted:
         return _given_up(slot[-1])
-    if any(task.status.state is TaskState.RUNNING for task in wanted):
-        return None
     task = wanted[-1]
     if task.status.state.terminal:
         return None

@@ -37,6 +37,8 @@ class AssignmentSet:
         self._network_state = network_state
         self._draining = draining
         self._tasks: dict[str, Task] = {}
+        self._held: set[str] = set()
+        """The tasks whose last change is held back."""
         self._stored: Seen[Task] = Seen()
         """The node's tasks in the store. The next three follow from them."""
         self._wanted: dict[str, Task] = {}
@@ -56,9 +58,9 @@ class AssignmentSet:
     def complete(self, view: View, now_s: float) -> AssignmentsMessage:
         """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
         an order to stop from an earlier stream ignores this."""
-        tasks = self._read_tasks(view)
-        self._tasks = {task_id: _still_running(task) for task_id, task in tasks.items()}
-        self._tasks = self._unheld(tasks, view, now_s)
+        self._read_tasks(view)
+        self._tasks = {task_id: _still_running(task) for task_id, task in self._wanted.items()}
+        self._tasks = self._unheld(dict(self._wanted), view, now_s)
         self._derive_networks(view)
         dependencies, _ = self._new_dependencies(view)
         return AssignmentsMessage(
@@ -74,9 +76,7 @@ class AssignmentSet:
 
     def next(self, view: View, now_s: float) -> list[AssignmentsMessage]:
         """The messages that bring the node up to the view; none for an up-to-date node."""
-        now = self._unheld(self._read_tasks(view), view, now_s)
-        update, remove = difference(self._tasks, now)
-        self._tasks = now
+        update, remove = self._task_difference(view, now_s)
         before = self._networks
         self._derive_networks(view)
         changed, gone, services, gone_services = network_difference(before, self._networks)
@@ -107,11 +107,20 @@ class AssignmentSet:
             remove, changed, gone, gone_services, dependencies, gone_dependencies = [], [], [], [], [], []
         return messages
 
-    def _read_tasks(self, view: View) -> dict[str, Task]:
-        """The wanted tasks. Only changed tasks are looked at."""
-        for task_id, task in self._stored.changes(
-            {each.id: each for each in view.tasks_on_node(self._node_id)}
-        ).items():
+    def _task_difference(self, view: View, now_s: float) -> tuple[list[Task], list[str]]:
+        """(tasks to update, the oldest first; ids to remove). They count as sent from here on."""
+        unsent = self._read_tasks(view) | self._held
+        wanted = [self._wanted[task_id] for task_id in unsent if task_id in self._wanted]
+        wanted.sort(key=lambda task: (task.meta.created_at, task.slot, task.id))
+        now = self._unheld({task.id: task for task in wanted}, view, now_s)
+        sent = {task_id: self._tasks.pop(task_id) for task_id in unsent if task_id in self._tasks}
+        self._tasks |= now
+        return difference(sent, now)
+
+    def _read_tasks(self, view: View) -> set[str]:
+        """Update the wanted tasks. Only changed tasks are looked at; returns their ids."""
+        changes = self._stored.changes(view.tasks_on_node_by_id(self._node_id))
+        for task_id, task in changes.items():
             if task is None or not is_wanted(task):
                 self._wanted.pop(task_id, None)
                 self._with_dependencies.pop(task_id, None)
@@ -121,7 +130,7 @@ class AssignmentSet:
                     self._with_dependencies[task_id] = None
             self._task_networks.put(task_id, dict.fromkeys(networks_of(task)) if task is not None else {})
         self._task_networks.take_changed()
-        return dict(self._wanted)
+        return set(changes)
 
     def _new_dependencies(self, view: View) -> tuple[list[Dependency], list[str]]:
         """The secrets and configs needed by the node's tasks and missing on the node, and the ids of secrets and
@@ -137,9 +146,11 @@ class AssignmentSet:
             self._networks, self._needs = self._network_state.wanted(view, needs), needs
 
     def _unheld(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
-        """The wanted tasks. If an order to stop has to wait, the node keeps the task as sent before."""
+        """These tasks, among them all held ones. If an order to stop has to wait, the node keeps the task as sent
+        before."""
         waits_s: list[float] = []
         delayed: dict[str, float] = {}
+        self._held = set()
         for task_id, task in now.items():
             before = self._tasks.get(task_id)
             if before is None or before is task:
@@ -153,6 +164,7 @@ class AssignmentSet:
             else:
                 continue
             now[task_id] = before
+            self._held.add(task_id)
         self._delayed, self.retry_s = delayed, min(waits_s, default=None)
         return now
 

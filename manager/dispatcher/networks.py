@@ -31,6 +31,7 @@ from api.types.objects import (
 from api.types.wireguard import WireGuardPlan
 from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
+from base.incremental import replaced
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import DNS, LOCAL, MESH, PROXY, SELF
@@ -287,7 +288,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
     """A service as seen by each of its networks. A removed service stays while its tasks are on nodes, without address,
     ports and names: packets of open connections still find their way."""
     service = view.get(Service, service_id)
-    tasks = [task for task in view.tasks_of_service(service_id) if on_node(task) and task.networks]
+    tasks = [task for task in view.tasks_of_service(service_id) if task.networks and on_node(task)]
     vips: dict[str, str] = {}
     aliases: dict[str, list[str]] = {}
     if service is not None and service.endpoint is not None:
@@ -371,12 +372,12 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
     addresses = {node_id: underlay(node) for node_id, node in nodes.items()}
     up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
     serving = {task.id for task in tasks if task.node_id in up and _serving(task)}
-    replaced = {task.slot for task in tasks if task.slot and task.id in serving}
+    served = {task.slot for task in tasks if task.slot and task.id in serving}
     for task in tasks:
         node = nodes.get(task.node_id)
         if node is None:
             continue
-        awaits_replacement = not gone and task.slot not in replaced and _runs_on_lost_node(task, node)
+        awaits_replacement = not gone and task.slot not in served and _runs_on_lost_node(task, node)
         starting = task.id not in serving and task.node_id in up and task.desired_state <= TaskState.RUNNING
         for attachment in task.networks:
             if attachment.network_id == network_id and attachment.addresses:
@@ -478,11 +479,9 @@ def network_difference(
         return [], [], [], []
     update = [network for key, network in now.networks.items() if sent.networks.get(key) != network]
     remove = [key for key in sent.networks if key not in now.networks]
-    update_services = [
-        service
-        for key, service in now.services.items()
-        if sent.services.get(key) is not service and sent.services.get(key) != service
-    ]
-    gone = sorted(sent.services.keys() - now.services.keys())
+    changed = replaced(sent.services, now.services)
+    update_services = [now.services[key] for key in changed if sent.services.get(key) != now.services[key]]
+    kept = len(now.services) - sum(key not in sent.services for key in changed)
+    gone = sorted(sent.services.keys() - now.services.keys()) if kept < len(sent.services) else []
     remove_services = [key for key in gone if sent.services[key].network_id not in remove]
     return update, remove, update_services, remove_services

@@ -31,7 +31,7 @@ def config_of(view: View) -> HttpConfig:
 
 def routed_services(view: View) -> Iterator[tuple[Service, HttpLabels]]:
     """A service appears once for each of its routes."""
-    for service in view.all(Service):
+    for service in view.routed_services():
         for labels in httplabels.routes(service.spec.labels):
             yield service, labels
 

@@ -10,6 +10,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
+from manager.orchestrator.steady import SteadySlots, steady_slots
 from manager.spec.updatestatus import starts_first, under_way
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -29,6 +30,9 @@ class Orchestrator:
         self._wake_at: dict[str, int] = {}
         self._following: set[str] = set()
         """Services whose plan depends on the normal progress of their tasks."""
+        self._steady: dict[str, SteadySlots] = {}
+        self._nodes: dict[str, Node] = {}
+        """The nodes for which `_steady` is valid."""
         self._throttle = Throttle()
 
     async def run(self) -> None:
@@ -55,6 +59,9 @@ class Orchestrator:
         planned again."""
         with self._throttle.work():
             nodes = {node.id: node for node in batch.view.all(Node)}
+            if nodes != self._nodes:
+                self._steady.clear()
+            self._nodes = nodes
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()
                 with batch.isolated(service_id) as outcome:
@@ -84,9 +91,12 @@ class Orchestrator:
         service = batch.view.get(Service, service_id)
         self._wake_at.pop(service_id, None)
         self._following.discard(service_id)
+        before = self._steady.pop(service_id, SteadySlots())
         if service is None:
             return ServicePlan(plan_removal(tasks))
-        return plan_service(Context(service, nodes, batch.now, swarm_id), tasks)
+        context = Context(service, nodes, batch.now, swarm_id)
+        steady = self._steady[service_id] = steady_slots(context, tasks, before)
+        return plan_service(context, tasks, steady.running)
 
     def mark_all(self) -> None:
         view = self._store.view()

@@ -7,7 +7,7 @@ runs have a plan of their own.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
@@ -61,11 +61,25 @@ class ServicePlan(msgspec.Struct):
             self.wake_at = when if self.wake_at is None else min(self.wake_at, when)
 
 
-def plan_service(context: Context, tasks: Sequence[Task]) -> ServicePlan:
-    """The present changes of a service's tasks."""
+def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int] = ()) -> ServicePlan:
+    """The present changes of a service's tasks.
+
+    `steady`: the numbers of slots that need no plan (`steady.py`). They are left out, unless the service is scaled down
+    or its own state changes, as at the start of an update.
+    """
+    if steady:
+        rest = [task for task in tasks if task.slot not in steady]
+        if len(steady) + len(slots_of(rest)) <= replicas_of(context.service):
+            plan = _plan_service(context, rest, steady)
+            if plan.service is None:
+                return plan
+    return _plan_service(context, tasks, ())
+
+
+def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored = context.service
     context = replace(context, service=homes.recorded(revisions.migrated(stored, tasks), tasks, context.now))
-    plan = _plan_tasks(context, tasks)
+    plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}
     after = [*({task.id: task for task in tasks} | puts).values()] if puts else tasks
@@ -82,7 +96,7 @@ def _awaits_successor(tasks: Sequence[Task]) -> bool:
     return any(task.eviction for task in live) or len({task.slot or task.node_id for task in live}) < len(live)
 
 
-def _plan_tasks(context: Context, tasks: Sequence[Task]) -> ServicePlan:
+def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     plan, orphans = ServicePlan(), dict[str, Task]()
     for task in tasks:
         if (when := _orphaned_at(task, context.nodes)) is not None and when > context.now:
@@ -100,7 +114,7 @@ def _plan_tasks(context: Context, tasks: Sequence[Task]) -> ServicePlan:
     if context.service.spec.mode.global_ is not None:
         _plan_global(context, slots, plan)
     else:
-        _plan_replicated(context, slots, plan)
+        _plan_replicated(context, slots, steady, plan)
     return plan
 
 
@@ -136,14 +150,14 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
     return [[end(task, TaskState.REMOVE)] for task in tasks if task.desired_state < TaskState.REMOVE]
 
 
-def _plan_replicated(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:
-    surplus = len(slots) - replicas_of(context.service)
+def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
+    surplus = len(slots) + len(steady) - replicas_of(context.service)
     if surplus > 0:
         for slot in _removal_order(context, slots)[:surplus]:
             plan.groups += [[end(task, TaskState.REMOVE)] for task in slot.tasks]
             del slots[str(slot.number)]
     present = dict(sorted(slots.items(), key=lambda item: item[1].number))
-    free = homes.free_numbers(context.service, {slot.number for slot in slots.values()})
+    free = homes.free_numbers(context.service, {*steady, *(slot.number for slot in slots.values())})
     wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
     targets = targets_of(context, wanted)
     update = plan_update(targets, present)

@@ -111,6 +111,8 @@ def _misses_a_network(task: Task, service: Service) -> bool:
     """Whether a wanted task misses a network of the service's addresses: the ingress network, after the service's first
     published port or after a replacement of the ingress network. The mesh can't reach such a task."""
     addresses = service.endpoint.virtual_ips if service.endpoint is not None else ()
+    if not addresses:
+        return False
     network_ids = [attachment.network_id for attachment in task.networks]
     return task.desired_state <= TaskState.RUNNING and any(vip.network_id not in network_ids for vip in addresses)
 

@@ -24,6 +24,7 @@ from base.clock import NS
 from base.diskerrors import NO_SPACE
 from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
+from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies, reservations
 
@@ -37,7 +38,6 @@ Rank = tuple[int, int, int, str]
 """Of a node, the best first: failures, the service's tasks, all tasks, the node's id."""
 Failures = Mapping[tuple[str, int, str], int]
 """Recent ones, by service, version of the spec, and node."""
-_FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
 
 class Decision(msgspec.Struct, frozen=True):
@@ -48,7 +48,13 @@ class Decision(msgspec.Struct, frozen=True):
     reason: str = ""
 
 
-def decide(pending: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task], now: int = 0) -> list[Decision]:
+def decide(
+    pending: Sequence[Task],
+    nodes: Iterable[Node],
+    placed: Iterable[Task],
+    now: int = 0,
+    totals: Mapping[str, Totals] | None = None,
+) -> list[Decision]:
     """Schedule the pending tasks.
 
     Args:
@@ -56,15 +62,16 @@ def decide(pending: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task
         placed: tasks with a node. A task that is over or shall end takes no space, but keeps ports and generic
             resources until the end.
         now: ns; recent failures before this time count against a node.
+        totals: by node, the sum of further tasks that are not in `placed`.
     """
-    infos = {node.id: _info(node) for node in nodes}
+    infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
     for task in placed:
         if task.node_id in infos and occupies(task):
             infos[task.node_id].add(task)
         elif task.node_id in infos and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
             infos[task.node_id].leave(task)
-        elif task.status.state in _FAILED and now - task.status.timestamp < FAILURES_WITHIN_NS:
+        elif task.status.state in FAILED and now - task.status.timestamp < FAILURES_WITHIN_NS:
             # A full disk is no matter of luck: the next task would fail there, too.
             count = FAILURES_MAX if NO_SPACE in task.status.err else 1
             failures[task.service_id, task.spec_version, task.node_id] += count
@@ -93,14 +100,14 @@ def rank_nodes(
     return [info.node.id for info in sorted(infos.values(), key=rank) if info.node.id not in refused], refused
 
 
-def _info(node: Node) -> NodeInfo:
-    description = node.description
+def _info(node: Node, totals: Totals | None = None) -> NodeInfo:
+    description, taken = node.description, totals or Totals()
     return NodeInfo(
         node,
-        nano_cpus=description.nano_cpus if description is not None else 0,
-        memory_bytes=description.memory_bytes if description is not None else 0,
-        tasks=0,
-        service_tasks={},
+        nano_cpus=(description.nano_cpus if description is not None else 0) - taken.nano_cpus,
+        memory_bytes=(description.memory_bytes if description is not None else 0) - taken.memory_bytes,
+        tasks=taken.tasks,
+        service_tasks=dict(taken.service_tasks),
         generic_resources=GenericResourcePool(description.generic_resources if description is not None else ()),
     )
 

@@ -16,6 +16,7 @@ from base.taskhealth import isolated
 from manager.labels import dependson, exclusive, volumesets
 from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
+from manager.scheduler.load import Load
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -33,6 +34,7 @@ class Scheduler:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._throttle = Throttle()
+        self._load = Load()
         self._held = False
         """Whether some tasks wait for other services or for their volumes."""
         self._fencing = False
@@ -80,13 +82,14 @@ class Scheduler:
                 else:
                     free.append(task)
         self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
-        return held + _decide(free, nodes, view, now)
+        self._load.update(view.by_id(Task))
+        return held + _decide(free, nodes, self._load, now)
 
 
-def _decide(tasks: list[Task], nodes: Mapping[str, Node], view: View, now: int) -> list[Decision]:
+def _decide(tasks: list[Task], nodes: Mapping[str, Node], load: Load, now: int) -> list[Decision]:
     """All tasks are decided together. If that fails, the services that fail on their own are left out."""
     with suppress(Exception):  # raised again below, unless a service is the cause
-        return decide(tasks, nodes.values(), view.all(Task), now)
+        return decide(tasks, nodes.values(), load.others.values(), now, load.totals)
     by_service: dict[str, list[Task]] = {}
     for task in tasks:
         by_service.setdefault(task.service_id, []).append(task)
@@ -95,7 +98,7 @@ def _decide(tasks: list[Task], nodes: Mapping[str, Node], view: View, now: int) 
         with isolated(service_id):
             decide(own, nodes.values(), (), now)
             sound += own
-    return decide(sound, nodes.values(), view.all(Task), now)
+    return decide(sound, nodes.values(), load.others.values(), now, load.totals)
 
 
 def _current(view: View, task: Task) -> Task:

@@ -67,7 +67,7 @@ class Rows:
     def __init__(self, table: Table) -> None:
         self.table = table
         self.by_id: dict[str, Any] = {}
-        self._indexes: dict[str, dict[str, dict[str, None]]] = {name: {} for name in table.indexes}
+        self._indexes: dict[str, dict[str, dict[str, Any]]] = {name: {} for name in table.indexes}
 
     def get(self, item_id: str) -> Any:
         return self.by_id.get(item_id)
@@ -86,7 +86,7 @@ class Rows:
         for name, key_of in self.table.indexes.items():
             key = key_of(item)
             if key is not None:
-                self._indexes[name].setdefault(key, {})[item.id] = None
+                self._indexes[name].setdefault(key, {})[item.id] = item
 
     def delete(self, item_id: str) -> None:
         self._unindex(self.by_id.pop(item_id, None))
@@ -99,7 +99,11 @@ class Rows:
         return rows
 
     def find(self, index: str, key: str) -> Iterator[Any]:
-        return map(self.by_id.__getitem__, list(self._indexes[index].get(key, ())))
+        return iter(list(self.found(index, key).values()))
+
+    def found(self, index: str, key: str) -> Mapping[str, Any]:
+        """The same by id. Valid until the next change."""
+        return self._indexes[index].get(key, {})
 
     def _unindex(self, item: Any) -> None:
         if item is None:

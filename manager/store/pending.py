@@ -6,8 +6,7 @@ decision on a state that never came to be is ever committed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from itertools import chain
+from collections.abc import Mapping
 from typing import Any
 
 from manager.store.memory import Change, Decided, Memory, Rows, Tables
@@ -34,11 +33,15 @@ class PendingRows(Rows):
             items.pop(item_id, None)
         return items
 
-    def find(self, index: str, key: str) -> Iterator[Any]:
-        applied = self._applied.find(index, key)
+    def found(self, index: str, key: str) -> Mapping[str, Any]:
+        applied = self._applied.found(index, key)
         if not self._changed:
             return applied
-        return chain((item for item in applied if item.id not in self._changed), super().find(index, key))
+        items = dict(applied)
+        for item_id in items.keys() & self._changed:
+            del items[item_id]
+        items.update(super().found(index, key))
+        return items
 
     def put(self, item: Any) -> None:
         self._changed.add(item.id)

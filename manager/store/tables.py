@@ -13,6 +13,7 @@ from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, 
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
+from api.wire.httplabels import HOST
 
 StoreObject: TypeAlias = (
     Cluster
@@ -60,7 +61,13 @@ def _lower_name(item: Secret | Config) -> str:
 CLUSTERS: Final = Table("clusters", Cluster)
 NODES: Final = Table("nodes", Node, {"role": lambda node: node.spec.role})
 SERVICES: Final = Table(
-    "services", Service, {"name": lambda service: service.spec.name.lower()}, lambda service: service.spec.name.lower()
+    "services",
+    Service,
+    {
+        "name": lambda service: service.spec.name.lower(),
+        "label": lambda service: HOST if HOST in service.spec.labels else None,
+    },
+    lambda service: service.spec.name.lower(),
 )
 TASKS: Final = Table(
     "tasks",

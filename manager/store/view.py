@@ -12,6 +12,7 @@ from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, 
 from api.types.secret import Config, Kind, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumesets import VolumeSet
+from api.wire.httplabels import HOST
 from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key
@@ -107,6 +108,16 @@ class View:
 
     def tasks_on_node(self, node_id: str) -> list[Task]:
         return list(self._tables.rows["tasks"].find("node", node_id))
+
+    def tasks_on_node_by_id(self, node_id: str) -> Mapping[str, Task]:
+        """Without a copy: valid until the next change."""
+        return self._tables.rows["tasks"].found("node", node_id)
+
+    def routed_services(self) -> list[Service]:
+        """The services with a host name for the HTTP proxy."""
+        rows = self._tables.rows["services"]
+        routed = rows.found("label", HOST)
+        return [routed[each] for each in filter(routed.__contains__, rows.merged())] if routed else []
 
     def attachments_on_node(self, node_id: str) -> list[Attachment]:
         return list(self._tables.rows["guests"].find("node", node_id))

@@ -39,7 +39,7 @@ class Hold(msgspec.Struct, frozen=True):
 
 def hold_for(new: LocalTask, others: Collection[LocalTask], now: float) -> Hold | None:
     """Why `new` must not start yet; None if it may. `others`: the other tasks with the same service name."""
-    for old in others:
+    for old in [each for each in others if each.stopping_since is not None or each.task.slot == new.task.slot]:
         if (hold := _hold(new, old, others)) is not None and (hold.until is None or now < hold.until):
             return hold
     return None

@@ -9,7 +9,7 @@ import asyncio
 import itertools
 import math
 import selectors
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -31,8 +31,10 @@ from manager.controlapi.mutations import Mutations
 from manager.cron.loop import CronLoop
 from manager.dispatcher.statuses import StatusWriter
 from manager.orchestrator.loop import Orchestrator
+from manager.orchestrator.plan import ServicePlan, plan_service
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Rebalancer
+from manager.orchestrator.slots import Context
 from manager.scheduler.loop import Scheduler
 from manager.store.memory import Change
 from manager.store.proposer import MemoryProposer
@@ -57,6 +59,14 @@ _ID_USERS = ("controlapi.mutations", "orchestrator.loop", "orchestrator.rebalanc
 def _raise(_: object, error: BaseException, *args: object, **kwargs: object) -> None:
     """The loops skip an object after an unexpected error. Here that must fail the test."""
     raise error
+
+
+def _checked_plan(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
+    """Leaving out the steady slots must never change a plan."""
+    if steady:
+        same_ids = replace(context, new_id=lambda: "new")
+        assert plan_service(same_ids, tasks, steady) == plan_service(same_ids, tasks)
+    return plan_service(context, tasks, steady)
 
 
 class _Selector(selectors.SelectSelector):
@@ -153,6 +163,7 @@ class World:
             self._patches.enter_context(mock.patch(f"manager.{module}.swarm_id", ids.__next__))
         self._patches.enter_context(mock.patch("manager.throttle.SHORT_S", math.inf))  # it measures real time
         self._patches.enter_context(mock.patch("base.taskhealth.Health.failed", _raise))
+        self._patches.enter_context(mock.patch("manager.orchestrator.loop.plan_service", _checked_plan))
         self.loop = VirtualLoop()
         self.clock = Clock(self.loop)
         self.store, proposer = Store(self.clock), MemoryProposer()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 import pytest
@@ -177,10 +177,10 @@ async def test_no_spec_is_too_large_for_many_tasks() -> None:
 
 
 async def test_a_service_that_can_not_be_planned_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    def flawed(context: Context, tasks: Sequence[Task]) -> ServicePlan:
+    def flawed(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
         if context.service.id == "bad":
             raise ZeroDivisionError
-        return plan_service(context, tasks)
+        return plan_service(context, tasks, steady)
 
     model = Model()
     await model.begin(2)

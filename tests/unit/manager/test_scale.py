@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from api.types.objects import Task, TaskState, TaskStatus
+from api.types.objects import Endpoint, Task, TaskState, TaskStatus
+from api.types.swarm import PortConfig
+from base.incremental import Seen
+from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.dispatcher import concerned
-from manager.dispatcher.draining import Progress
+from manager.dispatcher.draining import Draining, Progress
 from manager.dispatcher.wakeups import Wakeup, Wakeups
 from manager.orchestrator.loop import task_matters
 from manager.orchestrator.plan import plan_service
+from manager.scheduler.decide import decide
+from manager.scheduler.load import Load
 from manager.store.memory import Change
+from tests.support import manager_networks as networks
+from tests.support.calls import counted_calls
 from tests.unit.manager import make
 
 S = TaskState
@@ -118,3 +126,58 @@ def test_scaling_down_takes_one_after_the_other_by_the_same_rule(placed: list[tu
 
 def runs(task: Task) -> bool:
     return task.status.state is S.RUNNING
+
+
+@given(some.lists(some.dictionaries(some.sampled_from("abcd"), some.integers(0, 2)), max_size=6))
+def test_the_changes_of_a_mapping_are_reported_once(states: list[dict[str, int]]) -> None:
+    seen, before = Seen[int](), dict[str, int]()
+    for now in states:
+        assert seen.changes(now) == {key: now.get(key) for key in before | now if before.get(key) != now.get(key)}
+        before = now
+
+
+def _placed(name: str, node: str, state: TaskState, desired: TaskState, kind: str) -> Task:
+    task = make.task(make.service(task=make.template(cpus=1, memory=2**28)), state=state, desired=desired, on=node)
+    port = PortConfig(protocol="tcp", target_port=80, published_port=80, publish_mode="host")
+    endpoint = Endpoint(ports=[port]) if kind == "port" else None
+    return msgspec.structs.replace(task, id=name, service_id="other" if kind == "other" else "svc", endpoint=endpoint)
+
+
+PLACED = some.builds(
+    _placed,
+    some.sampled_from("abcdef"),
+    some.sampled_from(["n1", "n2", "gone"]),
+    some.sampled_from([S.PENDING, S.ASSIGNED, S.RUNNING, S.FAILED, S.SHUTDOWN]),
+    some.sampled_from([S.RUNNING, S.SHUTDOWN]),
+    some.sampled_from(["plain", "port", "other"]),
+)
+
+
+@given(some.lists(some.tuples(PLACED, some.booleans()), max_size=20))
+def test_the_kept_load_of_nodes_leads_to_the_same_decisions_as_all_tasks(changes: list[tuple[Task, bool]]) -> None:
+    nodes = [make.node("n1", cpus=3), make.node("n2", cpus=8)]
+    pending = [_placed(f"new{n}", "", S.PENDING, S.RUNNING, "plain" if n else "port") for n in range(8)]
+    load, tasks = Load(), dict[str, Task]()
+    for task, stays in changes:
+        tasks[task.id] = task
+        if not stays:
+            del tasks[task.id]
+        load.update(tasks)
+        assert decide(pending, nodes, load.others.values(), 0, load.totals) == decide(pending, nodes, tasks.values())
+    load.update({})
+    assert (load.totals, load.others) == ({}, {})
+
+
+async def test_one_more_assignment_costs_the_same_beside_5_and_50_others() -> None:
+    async def calls_beside(count: int) -> Counter[str]:
+        tasks = [networks.task(f"t{number}", f"10.1.0.{number + 3}") for number in range(count + 1)]
+        store, state = await networks.told(*tasks[1:])
+        orders = AssignmentSet("n1", state, Draining(0.0), store.clock.now_ns)
+        orders.complete(store.view(), 0.0)
+        store._memory.rows["tasks"].put(tasks[0])
+        with counted_calls("manager", "base") as calls:
+            (message,) = orders.next(store.view(), 0.0)
+        assert message.update_tasks == tasks[:1]
+        return calls
+
+    assert await calls_beside(50) == await calls_beside(5)

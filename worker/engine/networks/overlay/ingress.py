@@ -274,7 +274,8 @@ class Ingress:
         return {
             service.id: words
             for service in self._plan.published.values()
-            if (words := sorted({word for port in service.placed for word in absent(port, ingress, self._addresses)}))
+            if service.placed
+            and (words := sorted({word for port in service.placed for word in absent(port, ingress, self._addresses)}))
         }
 
     # --- the proxy ------------------------------------------------------------------------------------------------

@@ -1,0 +1,42 @@
+"""The work of the orchestrator and the scheduler for one task does not depend on the number of other tasks."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import closing
+from unittest import mock
+
+import pytest
+
+from manager.orchestrator.plan import plan_service
+from tests.simulation.services.scenarios import Scenario, spec_of
+from tests.simulation.services.specs import with_replicas
+from tests.support.calls import counted_calls
+
+
+def add_a_task(swarm: Scenario) -> None:
+    swarm.update(with_replicas, len(swarm.running()) + 1)
+
+
+def crash_a_task(swarm: Scenario) -> None:
+    swarm.kill("v1")
+
+
+def calls_for(change: Callable[[Scenario], None], replicas: int) -> Counter[str]:
+    with closing(Scenario()) as swarm, mock.patch("manager.orchestrator.loop.plan_service", plan_service):
+        swarm.create(spec_of(replicas=replicas))
+        add_a_task(swarm)  # the loops read the tasks that have started since their last decision
+        before = swarm.ids()
+        with counted_calls("manager/orchestrator", "manager/scheduler") as calls:
+            change(swarm)
+        assert len(swarm.ids() - before) == 1
+        return calls
+
+
+@pytest.mark.parametrize("change", [add_a_task, crash_a_task])
+def test_one_task_costs_the_same_beside_6_and_60_others(change: Callable[[Scenario], None]) -> None:
+    few, many = calls_for(change, 6), calls_for(change, 60)
+    assert few["plan_slot"] > 0
+    assert few["decide"] > 0
+    assert many == few
