@@ -90,17 +90,17 @@ class Health:
         self.interruption: Exception | None = None
         """Why the attempt is being cancelled, if that is to count as a failure."""
         self.busy_since: dict[Activity, float] = {}
-        self._failures: dict[str, _Series] = {}
+        self.failures: dict[str, _Series] = {}
         """By object ID; the empty ID stands for the task itself."""
 
     def failed(self, error: BaseException, object_id: str = "", *, expected: bool = False) -> int:
         """Record and log a failure. Returns the length of its series."""
         now, text = time.monotonic(), describe(error)
         self._expire(now)
-        series = self._failures.get(object_id)
+        series = self.failures.get(object_id)
         known = series is not None and series.error == text
         if series is None:
-            series = self._failures[object_id] = _Series(text, now, now, expected=expected)
+            series = self.failures[object_id] = _Series(text, now, now, expected=expected)
         else:
             series.error, series.last_s, series.count = text, now, series.count + 1
             series.expected, series.resolved = series.expected and expected, False
@@ -116,27 +116,25 @@ class Health:
         return series.count
 
     def succeeded(self, object_id: str) -> None:
-        if object_id in self._failures:
-            self._failures[object_id].resolved = True
+        if object_id in self.failures:
+            self.failures[object_id].resolved = True
 
     def skips_objects(self) -> bool:
-        return bool(self._failures) and any(each.object_id for each in self.problems())
+        return bool(self.failures) and any(each.object_id for each in self.problems())
 
     def problems(self) -> list[Problem]:
-        if not self._failures and not self.busy_since:  # nearly all tasks, and each container has several
-            return []
         now = time.monotonic()
         self._expire(now)
         found = [
             Problem(self.name, State.FAILING, series.error, series.last_s - series.first_s, series.count, object_id)
-            for object_id, series in self._failures.items()
+            for object_id, series in self.failures.items()
             if not series.resolved and (not series.expected or series.count > EXPECTED_MAX)
         ]
         busy_s = now - min(self.busy_since.values(), default=now)
         return [*found, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else found
 
     def _expire(self, now: float) -> None:
-        self._failures = {key: each for key, each in self._failures.items() if now - each.last_s < STEADY_S}
+        self.failures = {key: each for key, each in self.failures.items() if now - each.last_s < STEADY_S}
 
 
 supervised: Final[dict[Health, None]] = {}
@@ -171,7 +169,9 @@ def report_failure(name: str, error: BaseException) -> None:
 
 
 def problems() -> list[Problem]:
-    return [problem for health in (*supervised, *_unsupervised.values()) for problem in health.problems()]
+    """Each heartbeat asks, and each container has several tasks: those with nothing to report cost no call."""
+    suspects = [health for health in (*supervised, *_unsupervised.values()) if health.failures or health.busy_since]
+    return [problem for health in suspects for problem in health.problems()]
 
 
 def interrupt(name: str, error: Exception) -> bool:

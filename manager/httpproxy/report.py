@@ -204,6 +204,8 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
             yield node_problem("proxy", node, what, proxy.error)
     unreachable = {key for usage in usages.values() if usage.http_proxy for key in usage.http_proxy.unreachable}
     for service in view.all(Service):
+        if httplabels.HOST not in service.spec.labels and not httplabels.is_misplaced(service.spec):
+            continue
         name, routes = service.spec.name, httplabels.routes(service.spec.labels)
         if httplabels.is_misplaced(service.spec):
             why = f"{httplabels.HOST} is a label of its containers"

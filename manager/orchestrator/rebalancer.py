@@ -17,6 +17,7 @@ import msgspec
 from api.types.objects import Cluster, Eviction, EvictionCause, Node, Service, Task, TaskState
 from base.clock import NS
 from base.ids import swarm_id
+from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
 from manager.orchestrator.eviction import starts_beside
 from manager.orchestrator.slots import Context, Slot, end, make_task, slots_of
@@ -87,6 +88,8 @@ def _put(batch: Batch, service: Service, move: balance.Move, nodes: dict[str, No
 
 def budgets_of(services: Sequence[Service], cluster: Cluster | None) -> list[tuple[Service, int]]:
     """The services with a budget, each with its moves a minute."""
+    if cluster is None or REBALANCE not in cluster.spec.labels:
+        services = [service for service in services if REBALANCE in service.spec.labels]
     return [(service, count) for service in services if (count := balance.budget(service, cluster))]
 
 
