@@ -617,6 +617,8 @@ async def test_a_monitor_loads_nothing_but_the_standard_library_and_itself(bench
     pss = next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:"))
     print(f"monitor PSS {pss} kB")
     assert pss < 8000
+    own = next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Private_Dirty:"))
+    assert own < 1500, "kB that each further container costs; without the zygote's warm-up it is more"
     await bench.runtime.delete(cid)
 
 

@@ -31,6 +31,13 @@ DRAIN_SECONDS = 1.0
 LEAVE_SECONDS = 10.0
 PR_SET_CHILD_SUBREAPER = 36
 _OOM_SCORE = "/proc/self/oom_score_adj"
+_DECODER = json.JSONDecoder()
+
+
+def read_plan(message: bytes) -> dict[str, Any]:
+    """`json.loads` would write to 100 KB more of the memory that monitors share."""
+    plan: dict[str, Any] = _DECODER.raw_decode(message.decode())[0]
+    return plan
 
 
 def main(plan: dict[str, Any], program: str, connection: socket.socket, null: int) -> NoReturn:
@@ -71,7 +78,7 @@ def last_message(log: str) -> str:
     message = rest.rpartition("\n")[2]
     try:
         while rest:
-            found, end = json.JSONDecoder().raw_decode(rest)
+            found, end = _DECODER.raw_decode(rest)
             message, rest = str(found["msg"]), rest[end:].lstrip()
     except (LookupError, TypeError, ValueError):
         pass
@@ -147,7 +154,7 @@ class Monitor:
         self._leave()
 
     def _path(self, name: str) -> str:
-        return os.path.join(self._directory, name)
+        return f"{self._directory}/{name}"
 
     def _turn(self) -> None:
         self._stdio.turn()

@@ -9,10 +9,10 @@ Standard library only, like all of the zygote.
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import ctypes
 import os
-import threading
 
 from base.libc import check, libc
 
@@ -30,9 +30,17 @@ def opened() -> int:
             os.chown("/dev/null", 0, 0)
             os.chmod("/dev/null", 0o666)
     found: list[int] = []
-    thread = threading.Thread(target=_open_guarded, args=(found,))  # only this thread changes its namespace
-    thread.start()
-    thread.join()
+    done = _thread.allocate_lock()  # not `threading`: its work after each fork would cost a monitor 180 KB
+
+    def work() -> None:
+        try:
+            _open_guarded(found)
+        finally:
+            done.release()
+
+    done.acquire()
+    _thread.start_new_thread(work, ())  # only this thread changes its namespace
+    done.acquire()
     return found[0] if found else os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
 
 

@@ -6,6 +6,7 @@ The end of an unclaimed child is remembered until the container's process is kno
 
 from __future__ import annotations
 
+import _signal  # type: ignore[import-not-found]
 import os
 import select
 import signal
@@ -13,8 +14,10 @@ from collections.abc import Callable
 
 _ENVIRONMENT = dict(os.environb)
 """Made before monitors are forked: `os.environ` would be encoded again in the memory of each."""
-_IGNORED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE, signal.SIGCHLD, signal.SIGXFSZ)
+_IGNORED = (_signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP, _signal.SIGPIPE, _signal.SIGCHLD, _signal.SIGXFSZ)
 """By the zygote, or by Python itself."""
+_EVENTS_MAX = 32
+"""For one turn. Without a limit, each turn allocates room for 1,023."""
 IN, OUT, GONE = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP | select.EPOLLERR
 
 
@@ -30,8 +33,8 @@ class Reactor:
         self._unclaimed: dict[int, int] | None = {}
 
     def turn(self, timeout: float) -> None:
-        """Wait at most `timeout` seconds (negative: without end) and handle all events."""
-        for fd, events in self._epoll.poll(timeout):
+        """Wait at most `timeout` seconds (negative: without end) and handle the events."""
+        for fd, events in self._epoll.poll(timeout, _EVENTS_MAX):
             handler = self._handlers.get(fd)  # an earlier handler of this turn may have dropped the descriptor
             if handler is not None:
                 handler(events)
@@ -56,7 +59,7 @@ class Reactor:
         os.set_blocking(read_end, False)
         os.set_blocking(write_end, False)
         signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        _signal.signal(_signal.SIGCHLD, lambda *_: None)  # the enums of `signal` would cost a monitor 70 KB
 
         def awake(_: int) -> None:
             os.read(read_end, 4096)

@@ -74,7 +74,7 @@ class MonitorRuntime:
         self._seccomp = exec_root / "seccomp"
         self._crun = Crun(binary, exec_root / "crun", arguments)
         self._clock = clock or SystemClock()
-        self._zygote = ZygoteLink(binary, self._place_zygote)
+        self._zygote = ZygoteLink(binary, exec_root / "warmup", self._place_zygote)
         self._checks = CheckClient(self._zygote)
         self._systemd = scopes.systemd_runs()
         self._always_scope = always_scope

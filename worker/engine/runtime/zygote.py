@@ -1,16 +1,15 @@
 """The zygote: a small single-threaded process that forks a monitor for each container or exec, and the check runner.
 
-Run as `python -I -S zygote.py FD RUNTIME FILES`; the daemon itself has threads and must never fork. FD is a
+Run as `python -I -S zygote.py FD RUNTIME FILES SCRATCH`; the daemon itself has threads and must never fork. FD is a
 SOCK_SEQPACKET socket to the daemon: each message is a monitor's plan (JSON) with a descriptor, the monitor's control
 connection. RUNTIME is the OCI runtime's program; all monitors share a sealed copy. FILES is the limit of open files for
-containers. The zygote ends with the daemon; its monitors do not. Standard library only, so a forked monitor stays
-small.
+containers. SCRATCH.PID is the directory of the warm-up. The zygote ends with the daemon; its monitors do not. Standard
+library only, so a forked monitor stays small.
 """
 
 from __future__ import annotations
 
 import gc
-import json
 import os
 import resource
 import signal
@@ -20,7 +19,7 @@ from typing import NoReturn
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))))
 
-from worker.engine.runtime import checkrunner, inheritance, memfd, monitor, nulldevice
+from worker.engine.runtime import checkrunner, inheritance, memfd, monitor, nulldevice, warmup
 
 MAX_MESSAGE = 64 * 1024
 
@@ -48,7 +47,7 @@ def serve(daemon: socket.socket, program: str) -> None:
         connection = socket.socket(fileno=descriptors[0])
         if os.fork() == 0:
             daemon.close()
-            plan = json.loads(message)
+            plan = monitor.read_plan(message)
             if plan.get("check_runner"):
                 _run_checks(program, connection, null)
             monitor.main(plan, program, connection, null)
@@ -67,4 +66,5 @@ if __name__ == "__main__":
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), hard))
     inheritance.reset()
+    warmup.run(f"{sys.argv[4]}.{os.getpid()}")  # the zygote of a killed daemon may still use its own
     serve(socket.socket(fileno=int(sys.argv[1])), memfd.copy(sys.argv[2]))

@@ -23,8 +23,10 @@ _SEND_TRIES = 200
 class ZygoteLink:
     """A zygote process."""
 
-    def __init__(self, runtime: str, started: Callable[[int], Awaitable[None]]) -> None:
-        """`runtime` is the monitors' program. `started` gets the pid of each zygote before it forks a monitor."""
+    def __init__(self, runtime: str, scratch: Path, started: Callable[[int], Awaitable[None]]) -> None:
+        """`runtime` is the monitors' program. A starting zygote makes and removes the directory `scratch`.PID.
+        `started` gets the pid of each zygote before it forks a monitor."""
+        self._scratch = scratch
         self._started = started
         self._runtime = runtime
         self._process: asyncio.subprocess.Process | None = None
@@ -84,6 +86,7 @@ class ZygoteLink:
                     str(theirs.fileno()),
                     self._runtime,
                     str(openfiles.inherited()),
+                    str(self._scratch),
                     pass_fds=[theirs.fileno()],
                     stdin=asyncio.subprocess.DEVNULL,
                     env=_ENVIRONMENT,
