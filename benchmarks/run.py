@@ -20,6 +20,8 @@ def main() -> int:
     start = commands.add_parser("start", help="docker run --rm busybox true, and a service of 50 replicas")
     start.add_argument("--runs", type=int, default=30, help="docker run per engine (default 30)")
     start.add_argument("--replicas", type=int, default=50, help="tasks of the service (default 50; 0: leave it out)")
+    previous = commands.add_parser("previous", help="docker run and service updates, beside the last release")
+    previous.add_argument("--turns", type=int, default=20, help="rolling updates of each (default 20)")
     scheduler = commands.add_parser("scheduler", help="place backlogs of tasks, with the store and without Raft")
     scheduler.add_argument("--nodes", type=int, default=1_000)
     scheduler.add_argument("--tasks", type=int, nargs="+", default=[1_000, 10_000, 100_000])
@@ -105,6 +107,7 @@ def main() -> int:
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
+    from benchmarks import previous as previous_benchmark
     from benchmarks import registry as registry_benchmark
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
@@ -140,6 +143,8 @@ def main() -> int:
             simulated_benchmark.run(
                 arguments.nodes, arguments.tasks, arguments.services, arguments.rest, arguments.secrets
             )
+        elif arguments.what == "previous":
+            previous_benchmark.run(turns=arguments.turns)
         elif arguments.what == "scheduler":
             scheduler_benchmark.run(arguments.nodes, arguments.tasks)
         elif arguments.what == "api":
