@@ -271,6 +271,7 @@ class Daemon:
         if self.host_ends:
             log.info("the host is shutting down; stopping containers")
             await self._engine.networks.leave_load_balancers()
+            await self._engine.networks.drain_http_proxy()
             await self._engine.containers.end_all(self._config.shutdown_timeout)
 
     async def close(self) -> None:

@@ -218,6 +218,28 @@ def test_a_new_process_drops_no_connection(run: Run) -> None:
     run(test)
 
 
+def test_a_shutdown_refuses_new_connections_and_waits_for_open_requests(run: Run) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test", 2))
+        pid = node.pid
+        async with asyncio.TaskGroup() as tasks, node.request("http://shop.test/stream") as stream:
+            assert await stream.content.readline() == b"first\n"
+            draining = tasks.create_task(node.proxy.drain())
+            await until(lambda: not accepts())
+            assert not draining.done()
+            node.release.set()
+            assert await stream.read() == b"last\n"
+        assert not Path(f"/proc/{pid}/fd/0").exists()
+        await node.apply(service("shop", "shop.test", 3))
+        assert not accepts()
+
+    def accepts() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", 80)) == 0
+
+    run(test)
+
+
 def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
     async def test(node: Node) -> None:
         shop = service("shop", "shop.test", 2, certificates=[certificate("shop.test")])

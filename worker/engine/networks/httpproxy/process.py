@@ -182,14 +182,23 @@ class HaproxyProcess:
             pidfd_send_signal(self._pidfd, signal.SIGUSR1)
         self.close()
 
+    async def drain(self, timeout_s: float) -> None:
+        """As `finish`, but waits for the exit."""
+        if self._api is not None:
+            self._api.close()  # the process would wait for this connection too
+        await self._end(signal.SIGUSR1, timeout_s)
+
     async def kill(self) -> None:
         """Returns when the process has released its ports. Includes `close`."""
+        await self._end(signal.SIGKILL, EXIT_S)
+
+    async def _end(self, number: int, timeout_s: float) -> None:
         loop, exited = asyncio.get_running_loop(), asyncio.Event()
         try:
             with contextlib.suppress(ProcessLookupError, TimeoutError):
-                pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                pidfd_send_signal(self._pidfd, number)
                 loop.add_reader(self._pidfd, exited.set)
-                async with asyncio.timeout(EXIT_S):
+                async with asyncio.timeout(timeout_s):
                     await exited.wait()
         finally:
             self.close()

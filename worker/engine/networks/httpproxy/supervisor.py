@@ -43,6 +43,8 @@ CHECK_S = 2.0
 """How often the counters are read, and a failed start is repeated."""
 RESTART_S = 0.2
 """The least time between two checks, for a process that keeps crashing."""
+DRAIN_S = 5.0
+"""How long a shutdown of the host waits for open requests."""
 BACKLOG = 4096
 CONNECTIONS_MAX = 75_000
 """Two thirds of them are for clients."""
@@ -74,6 +76,7 @@ class HttpProxy:
         self._users = UserFiles(self._directory)
         self._desired = Desired()
         self._adopted = False
+        self._draining = False
         self._sockets: dict[tuple[int, int], socket.socket] = {}
         """By address family and port."""
         self._current: HaproxyProcess | None = None
@@ -107,6 +110,16 @@ class HttpProxy:
         # In a task of its own: the caller is cancelled when its session ends, and that must not interrupt a command.
         await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
 
+    async def drain(self) -> None:
+        """Before the host shuts down: refuse new connections, so that clients try another node, and wait for the open
+        requests."""
+        async with self._lock:
+            self._draining = True
+            self._close_sockets(keep=())  # first: nobody would accept a connection from their queues
+            processes = [*self._replaced, *filter(None, [self._current])]
+            self._current, self._replaced = None, {}
+            await asyncio.gather(*(process.drain(DRAIN_S) for process in processes))
+
     async def close(self) -> None:
         """The proxy keeps running."""
         async with self._lock:
@@ -131,6 +144,8 @@ class HttpProxy:
 
     async def _reconcile(self, *, check: bool = False) -> None:
         async with self._lock:
+            if self._draining:
+                return
             try:
                 if not self._adopted:
                     self._adopted = True
