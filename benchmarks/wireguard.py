@@ -13,7 +13,6 @@ from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import WIREGUARD_TOOLS
 from lab.wait import until
-from lab.wireguard import provide
 
 HOSTS = ("w1", "w2")
 BYTES = 64 << 20
@@ -40,7 +39,7 @@ def run(*, turns: int) -> None:
     with running(f"bench{os.getpid()}", managers=1, workers=2) as lab:
         swarm.form(lab)
         for host in lab.state().hosts:
-            provide(lab, host)
+            lab.provide_wireguard(host)
         _shell(lab, "m1", "shoal wireguard on")
         lab.docker("m1", "network", "create", "-d", "overlay", "bench")
         lab.docker("m1", "service", "create", "--name=ask", "--network=bench", "--mode=global", *network.SLEEPER)

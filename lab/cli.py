@@ -13,7 +13,6 @@ from lab import state as states
 from lab.lab import Lab, ping
 from lab.paths import LabError
 from lab.state import Distance, Engine, alive
-from lab.wireguard import provide
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -48,6 +47,7 @@ def up(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
         registry=not a.no_registry,
         daemon_args=extra,
         unprivileged=a.unprivileged,
+        behind_nat=a.nat,
         timeout_s=a.timeout,
     )
     try:
@@ -125,9 +125,8 @@ def heal(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
 
 def wireguard(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
     """lab wireguard"""
-    for name, host in lab.state().hosts.items():
-        if alive(host.init):
-            provide(lab, name)
+    for name in lab.state().hosts:
+        lab.provide_wireguard(name)
 
 
 def sites(lab: Lab, a: argparse.Namespace, rest: list[str]) -> None:
@@ -224,6 +223,7 @@ def _parser() -> argparse.ArgumentParser:
     sub.add_argument("--workers", type=int, default=2)
     sub.add_argument("--no-swarm", action="store_true", help="do not form a swarm")
     sub.add_argument("--unprivileged", action="store_true", help="hosts in user namespaces, as in unprivileged LXC")
+    sub.add_argument("--nat", action="append", default=[], metavar="HOST", help="put this worker behind NAT")
     sub.add_argument("--no-registry", action="store_true", help="no local registry")
     sub.add_argument(
         "--engine",

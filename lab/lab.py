@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from lab import cgroups, engines, hosts, network
+from lab import cgroups, engines, hosts, network, wireguard
 from lab import sites as places
 from lab import state as states
 from lab.paths import (
@@ -65,9 +65,11 @@ class Lab:
         daemon_args: Sequence[str] = (),
         timeout_s: float = 60.0,
         unprivileged: bool = False,
+        behind_nat: Sequence[str] = (),
     ) -> None:
         """Make the hosts and start their engines; returns when every engine answers /_ping. Calls `down` after a
-        failure. `unprivileged`, or SHOAL_LAB_UNPRIVILEGED=1 for all labs, gives each host a user namespace."""
+        failure. `unprivileged`, or SHOAL_LAB_UNPRIVILEGED=1 for all labs, gives each host a user namespace. The
+        hosts of `behind_nat` have private addresses, and accept connections only from the registry's host."""
         unprivileged = unprivileged or os.environ.get("SHOAL_LAB_UNPRIVILEGED") == "1"
         if os.geteuid() != 0:
             raise LabError("a lab needs root, to create namespaces, mounts and cgroups")
@@ -77,13 +79,22 @@ class Lab:
             raise LabError(f"lab {self.name} is already up: script/lab --name {self.name} down")
         plan = [("manager", f"m{n}", n) for n in range(1, managers + 1)]
         plan += [("worker", f"w{n}", n) for n in range(1, workers + 1)]
+        if unknown := set(behind_nat) - {name for _, name, _ in plan}:
+            raise LabError(f"no host {', '.join(sorted(unknown))} in this lab")
         members = {
-            name: Host(name=name, role=role, address=network.address(role, n), unprivileged=unprivileged)  # type: ignore[arg-type]
+            name: Host(
+                name=name,
+                role=role,  # type: ignore[arg-type]
+                address=network.address(role, n, behind_nat=name in behind_nat),
+                unprivileged=unprivileged,
+            )
             for role, name, n in plan
         }
         try:
             states.save(State(name=self.name, engine=engine, daemon_args=tuple(daemon_args), hosts=members))
             self._power_on_switch()
+            if behind_nat:
+                network.add_nat(self.name, self.host("switch"))
             if registry:
                 self._power_on_registry()
             for name in members:
@@ -241,6 +252,12 @@ class Lab:
         self._start_engine(host, program, env or {})
         self.wait_ping(host, timeout_s=timeout_s)
 
+    def provide_wireguard(self, host: str) -> None:
+        """Give the host `wg`, and wireguard-go if the kernel has no WireGuard, now and after each power loss."""
+        self._set(host, wireguard=True)
+        if alive(self.host(host).init):
+            wireguard.start(self.name, self.host(host), HOST_BIN)
+
     def partition(self, left: Sequence[str], right: Sequence[str], *, one_way: bool = False) -> None:
         """Part two groups of hosts (adds to earlier partitions)."""
         for name in (*left, *right):
@@ -294,6 +311,8 @@ class Lab:
         self._set(name, init=init, daemon=None)
         bridge = places.bridge_of(name, self.state().sites)
         network.plug(self.name, self.host("switch"), self.host(name), bridge)
+        if self.host(name).wireguard:
+            wireguard.start(self.name, self.host(name), HOST_BIN)
 
     def _start_engine(self, name: str, program: Sequence[str] = (), env: dict[str, str] | None = None) -> None:
         state = self.state()
@@ -304,7 +323,7 @@ class Lab:
         path = {"PATH": f"{HOST_BIN}:{HTTP_TOOLS}:{(base_environment() | launch.env)['PATH']}"}
         self._set(name, daemon=hosts.start_in(self.name, self.host(name), argv, env=launch.env | path))
 
-    def _set(self, name: str, **fields: Process | None) -> None:
+    def _set(self, name: str, **fields: Process | bool | None) -> None:
         def changed(state: State) -> State:
             host = msgspec.structs.replace(state.hosts[name], **fields)
             return msgspec.structs.replace(state, hosts=state.hosts | {name: host})
@@ -335,6 +354,7 @@ def running(
     daemon_args: Sequence[str] = (),
     timeout_s: float = 60.0,
     unprivileged: bool = False,
+    behind_nat: Sequence[str] = (),
 ) -> Iterator[Lab]:
     """Run a lab without a swarm for the time of a `with` block. A lab of the same name is removed before."""
     lab = Lab(name)
@@ -347,6 +367,7 @@ def running(
         daemon_args=daemon_args,
         timeout_s=timeout_s,
         unprivileged=unprivileged,
+        behind_nat=behind_nat,
     )
     try:
         yield lab

@@ -14,16 +14,22 @@ from lab.state import Cut, Host
 BRIDGE = "lab0"
 GATEWAY = "10.99.0.1"
 REGISTRY = "10.99.0.250"
+PRIVATE_GATEWAY = "192.168.99.1"
+"""Of the hosts behind NAT."""
 PREFIX = 24
 MANAGERS_FROM, WORKERS_FROM = 11, 101
 
 
-def address(role: str, number: int) -> str:
+def address(role: str, number: int, *, behind_nat: bool = False) -> str:
     """Address of the n-th (from 1) manager or worker: 10.99.0.11…, 10.99.0.101…."""
     start = MANAGERS_FROM if role == "manager" else WORKERS_FROM
     if not 1 <= number <= 80:
         raise LabError(f"at most 80 {role}s fit into a lab")
-    return f"10.99.0.{start + number - 1}"
+    return f"{_subnet(PRIVATE_GATEWAY if behind_nat else GATEWAY)}.{start + number - 1}"
+
+
+def _subnet(ip: str) -> str:
+    return ip.rpartition(".")[0]
 
 
 def hardware_address(ip: str) -> str:
@@ -43,6 +49,25 @@ def make_switch(lab: str, switch: Host) -> None:
             f"link set {BRIDGE} up",
         ],
     )
+
+
+def add_nat(lab: str, switch: Host) -> None:
+    """The switch translates the private addresses to its own, with random ports."""
+    private = f"{_subnet(PRIVATE_GATEWAY)}.0/{PREFIX}"
+    batch(lab, switch, [f"addr add {PRIVATE_GATEWAY}/{PREFIX} dev {BRIDGE}"])
+    settings = ["ip_forward=1", "conf.all.send_redirects=0", f"conf.{BRIDGE}.send_redirects=0"]
+    run_in(lab, switch, ["sysctl", *(f"net.ipv4.{each}" for each in settings)])
+    script = f"""table ip nat {{
+        chain forward {{
+            type filter hook forward priority 0
+            ip daddr {private} ip saddr != {REGISTRY} ct state new drop
+        }}
+        chain postrouting {{
+            type nat hook postrouting priority 100
+            ip saddr {private} masquerade random
+        }}
+    }}\n"""
+    _load_rules(lab, switch, script)
 
 
 def plug(lab: str, switch: Host, host: Host, bridge: str = BRIDGE) -> None:
@@ -70,7 +95,7 @@ def plug(lab: str, switch: Host, host: Host, bridge: str = BRIDGE) -> None:
             "link set lo up",
             f"addr add {host.address}/{PREFIX} dev eth0",
             "link set eth0 up",
-            f"route add default via {GATEWAY}",
+            f"route add default via {_subnet(host.address)}.1",
         ],
     )
 
@@ -109,9 +134,13 @@ def ruleset(cuts: Iterable[Cut], apart: Mapping[str, str] | None = None) -> str:
 
 def apply_cuts(lab: str, switch: Host, cuts: Iterable[Cut], apart: Mapping[str, str] | None = None) -> None:
     """Replace all cuts of the switch with these (`apart` as for `ruleset`)."""
+    _load_rules(lab, switch, ruleset(cuts, apart))
+
+
+def _load_rules(lab: str, switch: Host, script: str) -> None:
     done = subprocess.run(
         joined(lab, switch, [str(program("nft")), "-f", "-"]),
-        input=ruleset(cuts, apart),
+        input=script,
         capture_output=True,
         text=True,
         env=base_environment() | tool_environment(),

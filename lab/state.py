@@ -36,6 +36,8 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     """The engine as it was last started."""
     unprivileged: bool = False
     """The host has a user namespace, like an unprivileged LXC container."""
+    wireguard: bool = False
+    """The host gets WireGuard when it starts."""
 
 
 class Cut(msgspec.Struct, frozen=True, order=True):

@@ -1,4 +1,4 @@
-"""`shoal node` on three new Debian 13 machines that have only sshd."""
+"""`shoal node` on three new Debian machines that have only sshd."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from lab.paths import ROOT, TOOLS
 from lab.wait import until
 from tests.integration import fresh
 from tests.releases import V0_2_0
+from tests.support.capture import captured
 from tests.support.laptop import Laptop
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(3600)]
@@ -31,6 +32,13 @@ services:
       replicas: 2
       update_config: {order: start-first}
       labels: {shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: internal}
+"""
+PASSWORD = "ann's pass word"
+APT_SOURCE = """
+cd /var/local
+{ dpkg-deb -f shoal.deb; echo "Filename: ./shoal.deb"; echo "Size: $(stat -c %s shoal.deb)"; } >Packages
+echo "SHA256: $(sha256sum shoal.deb | cut -d' ' -f1)" >>Packages
+echo 'deb [trusted=yes] file:/var/local ./' >/etc/apt/sources.list.d/shoal.list
 """
 WIREGUARD_GO = """
 [Service]
@@ -63,7 +71,7 @@ def old_package(tmp_path_factory):
 class Site:
     """The machines on a bridge, which is in the laptop's network namespace."""
 
-    def __init__(self, stack: contextlib.ExitStack, directory: Path) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, **releases: str) -> None:
         holder = stack.enter_context(
             subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; read a"], stdin=-1, stdout=-1)
         )
@@ -71,7 +79,8 @@ class Site:
         self.laptop = Laptop(directory / "laptop", holder.pid)
         self._ip("link add lan type bridge", "address add 10.0.0.100/24 dev lan", "link set lan up", "link set lo up")
         self.machines = {
-            name: stack.enter_context(fresh.machine(directory / name, "trixie", name)) for name in ADDRESSES
+            name: stack.enter_context(fresh.machine(directory / name, releases.get(name, "trixie"), name))
+            for name in ADDRESSES
         }
         for name in ADDRESSES:
             self.shell(
@@ -131,10 +140,32 @@ class Site:
             ended.set()
             thread.join()
 
+    def deploy(self):
+        (self.laptop.directory / "compose.yaml").write_text(SITE)
+        self.laptop.shoal("deploy", "shop")
+        until(lambda: {self.get(name) for name in ADDRESSES} == {"200"}, timeout_s=60, what="the site")
+
+    def is_readable(self):
+        """On the link of a, whose proxy sends requests to both tasks."""
+        with captured(self.laptop.command([]), f"p{self.machines['a'].first}") as packets:
+            assert [self.get("a") for _ in range(4)] == ["200"] * 4
+        assert packets
+        return b"GET /hostname" in packets or b"200 OK" in packets
+
     def get(self, *names):
         """The status, from the first of these machines that accepts the connection."""
         resolve = f"shop.test:443:{','.join(ADDRESSES[name] for name in names)}"
-        options = ("-sk", "-m", "20", "--connect-timeout", "6", "-o", "/dev/null", "-w", "%{http_code}")
+        options = (
+            "-sk",
+            "-m",
+            "20",
+            "--connect-timeout",
+            "6",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}%{onerror} %{remote_ip}: %{errormsg}",
+        )
         command = self.laptop.command(["curl", *options, "--resolve", resolve, "https://shop.test/hostname"])
         return subprocess.run(command, env=self.laptop.environment, capture_output=True, text=True).stdout
 
@@ -158,7 +189,30 @@ class Site:
         assert [each for each in statuses if each != "200"] == []
 
 
-def test_new_hosts_become_a_site_that_is_upgraded_and_rebooted(package, old_package, tmp_path):
+def test_new_hosts_become_an_encrypted_site(package, tmp_path):
+    """a needs a password for sudo, b has the package in its apt sources, and c is Debian 12."""
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path, c="bookworm")
+        laptop, (a, b, c) = site.laptop, ADDRESSES.values()
+        site.shell("a", f"""echo "ann:{PASSWORD}" | chpasswd; echo 'ann ALL=(ALL) ALL' >/etc/sudoers.d/ann""")
+        laptop.run("sh", "-c", f'ssh root@{b} "cat >/var/local/shoal.deb" <"$0"', str(package))
+        site.shell("b", APT_SOURCE)
+
+        first = ("node", "add", f"ann@{a}", "--package", str(package), "--yes")
+        assert "Use a terminal, or root" in laptop.shoal(*first, status=1)
+        assert "cannot use sudo" in laptop.shoal_with_password("wrong-word", *first, status=1)
+        laptop.shoal_with_password(PASSWORD, *first)
+        site.node("add", f"root@{b}", "--manager")
+        site.node("add", f"ann@{c}", "--package", str(package), "--manager")
+        assert site.shell("c", "systemctl is-enabled docker.service || true").strip() == "masked"
+        site.deploy()
+
+        assert not site.is_readable()
+        laptop.shoal("wireguard", "off")
+        assert site.is_readable()
+
+
+def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_package, tmp_path):
     with contextlib.ExitStack() as stack:
         site = Site(stack, tmp_path)
         laptop = site.laptop
@@ -168,9 +222,8 @@ def test_new_hosts_become_a_site_that_is_upgraded_and_rebooted(package, old_pack
         site.node("add", f"ann@{ADDRESSES['a']}", "--package", str(old_package))
         site.node("add", f"root@{ADDRESSES['b']}", "--package", str(old_package), "--manager")
         site.node("add", f"ann@{ADDRESSES['c']}", "--package", str(old_package), "--manager")
-        (laptop.directory / "compose.yaml").write_text(SITE)
-        laptop.shoal("deploy", "shop")
-        until(lambda: {site.get(name) for name in ADDRESSES} == {"200"}, timeout_s=60, what="the site")
+        site.deploy()
+        laptop.run("docker", "swarm", "update", "--autolock")
 
         def versions():
             return set(laptop.run("docker", "node", "ls", "--format", "{{.EngineVersion}}").split())

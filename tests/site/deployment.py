@@ -240,7 +240,7 @@ class Site:
 
 
 @contextlib.contextmanager
-def deployed(lab: Lab, proxy: str) -> Iterator[Site]:
+def deployed(lab: Lab, proxy: str, *, wireguard: bool = False) -> Iterator[Site]:
     """The site on a new swarm, serving its client. A failure in the block prints the diagnostics."""
     swarm.form(lab, timeout_s=DEADLINE_S)
     site = Site(lab)
@@ -251,6 +251,10 @@ def deployed(lab: Lab, proxy: str) -> Iterator[Site]:
                 pebble = Pebble(lab, Path(stack.enter_context(tempfile.TemporaryDirectory())))
                 stack.callback(pebble.stop)
                 site.use_acme(pebble)
+            if wireguard:
+                for node in NODES:
+                    lab.provide_wireguard(node)
+                site.shoal("wireguard", "on")
             site.deploy(proxy)
             yield site
     except Exception:

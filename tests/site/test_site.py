@@ -35,14 +35,20 @@ def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
     run_site(BUILTIN, HTTPS_FAULTS, capsys)
 
 
-def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.thorough
+def test_full_form_with_wireguard_and_a_worker_behind_nat(capsys: pytest.CaptureFixture[str]) -> None:
+    run_site("nginx", FAULTS, capsys, wireguard=True)
+
+
+def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str], wireguard: bool = False) -> None:
     faults = [fault for fault in faults if re.search(ONLY, fault.name) and fault.proxy in ("", proxy)]
     assert faults, f"no fault of this form matches SHOAL_SITE_FAULTS={ONLY}"
     images.build_missing(image_names(proxy))
     periods: list[tuple[Fault, float, float]] = []
+    behind_nat = WORKERS[-1:] if wireguard else ()
     with (
-        running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S) as lab,
-        deployed(lab, proxy) as site,
+        running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S, behind_nat=behind_nat) as lab,
+        deployed(lab, proxy, wireguard=wireguard) as site,
     ):
         try:
             for fault in faults:
@@ -58,7 +64,7 @@ def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[
             requests = site.client.completed()
             costs = [(fault, end - start, results.impact(requests, start, end)) for fault, start, end in periods]
             with capsys.disabled():
-                print(f"\nsite test with {proxy}")
+                print(f"\nsite test with {proxy}{' and WireGuard' * wireguard}")
                 print(results.table((fault.name, duration_s, cost) for fault, duration_s, cost in costs))
         acknowledged = check_data(site, "at the end")
         with capsys.disabled():

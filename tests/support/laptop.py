@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
+import termios
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -55,3 +58,26 @@ class Laptop:
 
     def shoal(self, *words: str, status: int = 0, timeout_s: float = 200) -> str:
         return self.run(SHOAL, *words, status=status, timeout_s=timeout_s)
+
+    def shoal_with_password(self, password: str, *words: str, status: int = 0) -> str:
+        """On a terminal. Types the password whenever the echo is off."""
+        keyboard, terminal = os.openpty()
+        with (self.directory / "output").open("w+") as output:
+            command = self.command([SHOAL, *words])
+            files = {"stdin": terminal, "stdout": output, "stderr": output}
+            process = subprocess.Popen(
+                command, cwd=self.directory, env=self.environment, start_new_session=True, **files
+            )
+            typed = 0
+            while process.poll() is None:
+                asked = Path(output.name).read_text().count("sudo password of")
+                if asked > typed and not termios.tcgetattr(terminal)[3] & termios.ECHO:
+                    os.write(keyboard, f"{password}\n".encode())
+                    typed += 1
+                time.sleep(0.1)
+            text = Path(output.name).read_text()
+        os.close(keyboard)
+        os.close(terminal)
+        assert process.returncode == status, text
+        assert password not in text
+        return text

@@ -10,7 +10,6 @@ from lab import hosts
 from lab.lab import running
 from lab.paths import VENV_BIN, tool_environment
 from lab.wait import until
-from lab.wireguard import provide
 from tests.e2e.conftest import RUN
 from tests.integration.sshhost import SSHD
 from tests.support.laptop import Laptop
@@ -41,7 +40,7 @@ def laptop(lab, tmp_path):
     made = Laptop(tmp_path, lab.host("registry").init.pid)
     path = f"{VENV_BIN}:{lab.environment()['PATH']}"
     for name in lab.state().hosts:
-        provide(lab, name)
+        lab.provide_wireguard(name)
         command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), made.public_key, path])
         subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
         until((hosts.host_run(lab.name, name) / "sshd.pid").exists, timeout_s=30, what=f"sshd on {name}")

@@ -4,33 +4,24 @@ from __future__ import annotations
 
 import contextlib
 import json
-import subprocess
 import sys
 
 import pytest
 
 from lab import hosts, swarm
 from lab.lab import running
-from lab.network import REGISTRY
+from lab.network import GATEWAY
 from lab.paths import WIREGUARD_TOOLS, program, tool_environment
 from lab.wait import until
-from lab.wireguard import provide
 from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
+from tests.support.capture import captured
 from tests.support.laptop import SHOAL
 
 pytestmark = pytest.mark.timeout(400)
 TEXT = "content-of-the-site"
 SERVER = f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -h /www"
-SNIFF = """
-import select, socket, sys
-sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
-sniffer.bind((sys.argv[1], 3))
-print(flush=True)
-while sniffer in select.select([sniffer, sys.stdin], [], [])[0]:
-    sys.stdout.buffer.write(sniffer.recv(65536))
-"""
 SEND = """
 import socket, sys
 header = bytes([8, 0, 0, 0]) + (int(sys.argv[2]) << 8).to_bytes(4)
@@ -41,7 +32,7 @@ socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(header + frame, (sys.arg
 
 @pytest.fixture(scope="module")
 def lab():
-    with running(f"{RUN}-wg", managers=1, workers=2) as made:
+    with running(f"{RUN}-wg", managers=1, workers=2, behind_nat=["w2"]) as made:
         swarm.form(made, members=["m1", "w1"])
         docker(made, "m1", "network", "create", "-d", "overlay", "--attachable", "net")
         create = ("service", "create", "-q", "--init", "--network=net", "--update-monitor=1ms")
@@ -84,14 +75,8 @@ def wait_served(lab, host):
     until(lambda: in_client(lab, host, "timeout 3 wget -qO- web") == TEXT, timeout_s=90, what=f"web to serve {host}")
 
 
-@contextlib.contextmanager
 def capture(lab, link, *enter):
-    """On w1. Yields a buffer that has the packets after the block."""
-    packets, command = bytearray(), lab.command("w1", [*enter, sys.executable, "-I", "-c", SNIFF, link])
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=lab.environment()) as sniffer:
-        sniffer.stdout.readline()
-        yield packets
-        packets += sniffer.communicate(timeout=30)[0]
+    return captured(lab.command("w1", enter), link, lab.environment())
 
 
 def is_readable(lab):
@@ -127,7 +112,7 @@ def no_failed_request(lab):
 
 
 def test_it_stays_off_if_a_node_cannot_use_it(lab):
-    provide(lab, "m1")
+    lab.provide_wireguard("m1")
     (hosts.host_run(lab.name, "w1") / "lab/bin").mkdir(parents=True, exist_ok=True)
     (broken := hosts.host_run(lab.name, "w1") / "lab/bin/wg").write_text("#!/bin/sh\necho broken >&2; exit 1\n")
     broken.chmod(0o755)
@@ -138,7 +123,7 @@ def test_it_stays_off_if_a_node_cannot_use_it(lab):
 
 
 def test_turning_it_on_fails_no_request_and_hides_the_traffic(lab):
-    provide(lab, "w1")
+    lab.provide_wireguard("w1")
     with no_failed_request(lab):
         assert "WireGuard is on" in wireguard(lab, "on")
     assert not is_readable(lab)
@@ -159,18 +144,13 @@ def test_it_outlives_the_daemon_and_its_rules_are_repaired(lab):
 
 
 def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab):
-    lab.run("registry", "sh", "-ec", "ip address add 192.168.7.1/24 dev eth0; sysctl net.ipv4.ip_forward=1")
-    chain = "chain post { type nat hook postrouting priority 100; ip saddr 192.168.7.0/24 masquerade random; }"
-    nft(lab, "registry", f"table ip nat {{ {chain}; }}")
-    move = "ip address flush dev eth0; ip address add 192.168.7.2/24 dev eth0; ip route add default via 192.168.7.1"
-    lab.run("w2", "sh", "-ec", move)
-    provide(lab, "w2")
+    lab.provide_wireguard("w2")
     token = docker(lab, "m1", "swarm", "join-token", "-q", "worker")
     docker(lab, "w2", "swarm", "join", "--token", token, lab.host("m1").address)
     wait_served(lab, "w2")
     status = json.loads(wireguard(lab, "--json"))
     *_, behind = status["Nodes"]
-    assert (status["Relay"], behind["Endpoint"], behind["BehindNat"]) == ("m1", REGISTRY, True)
+    assert (status["Relay"], behind["Endpoint"], behind["BehindNat"]) == ("m1", GATEWAY, True)
     assert not is_readable(lab)
 
     def peers():
