@@ -8,8 +8,12 @@ from typing import Final
 HIDDEN: Final = "<hidden>"
 _URL_LOGIN = re.compile(r'(?<=://)[^/\s"]+(?=@)')
 _PASSWORD = re.compile(r'\b(pass(?:word|wd)?\d?|secret|token)=[^,\s"\\]+', re.IGNORECASE)
+_FAILED_COMMAND = re.compile(r'(?<=exec: ")(?:.*(?=": [a-z])|.*)', re.DOTALL)
+"""Up to the reason, or to the end of a shortened message. A command line that was given as one word is all there."""
+_ARGUMENTS = re.compile(r"(?<=[\s=]).+", re.DOTALL)
 
 
 def without_logins(text: str) -> str:
-    """Also without the passwords among mount options."""
+    """Also without the passwords among mount options, and the arguments of a command that was not found."""
+    text = _FAILED_COMMAND.sub(lambda found: _ARGUMENTS.sub(HIDDEN, found[0]), text)
     return _PASSWORD.sub(rf"\1={HIDDEN}", _URL_LOGIN.sub(HIDDEN, text))

@@ -10,6 +10,7 @@ import msgspec
 from api import errors
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
+from api.wire.logins import without_logins
 from base.clock import NS
 from base.histogram import DurationHistogram
 from base.taskhealth import busy
@@ -121,5 +122,5 @@ def _log_change(old: Task, new: Task) -> None:
         old.status.state.label,
         new.status.state.label,
         new.desired_state.label,
-        new.status.err or "-",
+        without_logins(new.status.err) or "-",
     )

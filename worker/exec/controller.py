@@ -21,6 +21,7 @@ from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
+from api.wire.logins import without_logins
 from base import diskerrors
 from base.clock import Clock
 from worker.exec.barrier import StartBarrier
@@ -187,7 +188,7 @@ class Controller:
             logging.INFO if status.state in (TaskState.FAILED, TaskState.REJECTED) else logging.DEBUG,
             "task state task_id=%s service=%s from=%s to=%s desired=%s err=%s",
             self.task.id, self.task.service_name, self.status.state.label, status.state.label,
-            self.task.desired_state.label, status.err,
+            self.task.desired_state.label, without_logins(status.err),
         )  # fmt: skip
         self._track(status)  # before any await: other controllers must see this decision
         await self._report(self.task.id, status)

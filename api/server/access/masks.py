@@ -54,7 +54,7 @@ def action(value: str) -> str:
 
 
 def message(value: Any) -> Any:
-    """URLs and error messages, without logins and the passwords among mount options."""
+    """URLs and error messages, without the credentials that they may quote."""
     if isinstance(value, list):
         return [message(each) for each in value]
     return logins.without_logins(value)

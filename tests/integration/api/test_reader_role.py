@@ -81,6 +81,7 @@ def plant(site: Site) -> None:
     splunk = {"Type": "splunk", "Config": {"splunk-token": PLANTED, "splunk-url": "http://127.0.0.1:1"}}
     api.create("unstarted", Entrypoint=["sh", "-c", PLANTED], host={"LogConfig": splunk})
     assert api("POST", f"/containers/{api.create('failed', host={'Binds': ['it:/data']})}/start").status >= 400
+    assert api("POST", f"/containers/{api.create('quoted', Entrypoint=[f'db --key {PLANTED}'])}/start").status >= 400
     api.exec("it", "echo", PLANTED, Env=env)
     api.ok("POST", "/commit", container="it", repo="it", pause=0, changes=f"ONBUILD ENV A={PLANTED}")
     container = {"Image": "busybox", "Command": SLEEP[:1], "Args": SLEEP[1:], "Env": env, "Healthcheck": check}
@@ -107,6 +108,12 @@ def plant(site: Site) -> None:
     }
     api.ok("POST", "/services/create", idle)
     api.ok("POST", "/services/idle/update", idle, version=api.ok("GET", "/services/idle")["Version"]["Index"])
+    quoted = {
+        "ContainerSpec": {"Image": "busybox", "Command": [f"KEY={PLANTED}"]},
+        "RestartPolicy": {"Condition": "none"},
+    }
+    api.ok("POST", "/services/create", {"Name": "quoted", "TaskTemplate": quoted})
+    until(lambda: f'exec: \\"KEY={PLANTED}' in api("GET", "/tasks").body.decode(), timeout_s=60, what="a failed start")
     tasks = until(
         lambda: [each for each in api.ok("GET", "/tasks") if each["Status"]["State"] == "running"] or None,
         timeout_s=60,
@@ -146,7 +153,9 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
             yield route, path, {"service": "it"}
         elif route == "GET /containers/{name}/json":
             task = site.admin.ok("GET", f"/tasks/{site.task}")["Status"]["ContainerStatus"]["ContainerID"]
-            yield from ((route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", task))
+            yield from (
+                (route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", "quoted", task)
+            )
         elif "transfers" not in path:
             for name in names.get(path.split("/")[1], ["it"]) if "{" in path else [""]:
                 yield route, re.sub(r"\{.*\}", name, path), query
