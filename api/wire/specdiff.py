@@ -1,4 +1,4 @@
-"""The difference between two service specs, as text. Pure.
+"""The difference between two specs of a service or a node, as text. Pure.
 
 The output often ends up in a CI log, so values that tend to hold passwords are hidden unless the user asks for them.
 """
@@ -12,8 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from api.types.base import fields_of
-from api.types.swarm import DIRECTORY, PinnedImage, ServiceSpec
+from api.types.swarm import DIRECTORY, NodeSpec, PinnedImage, ServiceSpec
 
+Spec = ServiceSpec | NodeSpec
 SHOWN_MAX: Final = 100
 """Characters of a value."""
 _CONTAINER: Final = "TaskTemplate.ContainerSpec."
@@ -24,7 +25,7 @@ _HIDDEN: Final = re.compile(
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)")
 
 
-def differences(before: ServiceSpec, after: ServiceSpec, *, show_values: bool = False) -> Iterator[str]:
+def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
     old, new = _entries(before), _entries(after)
     for name in sorted(old.keys() | new.keys()):
@@ -52,7 +53,10 @@ def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     return found
 
 
-def _entries(spec: ServiceSpec) -> dict[str, Any]:
+def _entries(spec: Spec) -> dict[str, Any]:
+    if isinstance(spec, NodeSpec):
+        labels = {f"Labels.{key}": each for key, each in spec.labels.items()}
+        return {"Name": spec.name or None, "Role": spec.role, "Availability": spec.availability} | labels
     found: dict[str, Any] = {}
     for path, value in _flat(spec).items():
         name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")

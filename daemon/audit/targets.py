@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from api.errors import ShoalError
 from api.server.access.audit import Target
-from api.types.objects import Node, Service, SwarmNetwork, Task
+from api.types.objects import Service, SwarmNetwork, Task
+from api.types.secret import Config, Secret
 from daemon.swarmwide.nodes import name_of
 from worker.engine.containers.engine import Containers
 
@@ -27,19 +28,27 @@ def in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
 
 
 def in_swarm(view: View, kind: str, ref: str) -> Target | None:
-    if kind == "service" and (service := view.get(Service, ref) or view.service_named(ref)):
-        return Target(service.spec.name, service.id)
-    if kind == "network" and (network := view.get(SwarmNetwork, ref) or view.network_named(ref)):
-        return Target(network.spec.name, network.id)
-    if kind == "node" and (node := view.get(Node, ref)):
-        return Target(name_of(node), node.id)
-    if kind == "task" and (task := view.get(Task, ref)):
-        return Target(task.name, task.id, task.node_id)
+    """Resolves `ref` as the control API does."""
+    from manager.controlapi import lookup, networks, secrets  # late: a worker does not load the manager
+
+    with suppress(ShoalError):
+        match kind:
+            case "service":
+                return _named(lookup.find_service(view, ref))
+            case "network":
+                return _named(networks.find_network(view, ref))
+            case "secret" | "config":
+                return _named(secrets.find(view, "secret" if kind == "secret" else "config", ref))
+            case "node":
+                return Target(name_of(node := lookup.find_node(view, ref)), node.id)
+            case "task":
+                return Target((task := lookup.find_task(view, ref)).name, task.id, task.node_id)
     if kind == "container" and len(ref) >= _SHORT_ID:  # on another node
         for task in view.all(Task):
             if task.status.container_id.startswith(ref):
                 return Target(task.name, task.status.container_id)
-    for each in ("secret", "config"):
-        if kind == each and (found := view.dependency(each, ref) or view.dependency_named(each, ref)):
-            return Target(found.spec.name, found.id)
     return None
+
+
+def _named(found: Service | SwarmNetwork | Secret | Config) -> Target:
+    return Target(found.spec.name, found.id)

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple, Protocol
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from api.server.access import summary
 from api.server.access.identity import acting_for
@@ -18,6 +19,7 @@ from api.server.errormap import status_of
 from api.server.http import Route, version_of
 from api.server.requestkeys import BODY, IDENTITY
 from api.types.audit import UI_USER_HEADER, AuditEntry
+from api.types.swarm import NodeSpec, ServiceSpec
 from api.wire.specdiff import differences
 
 log = logging.getLogger(__name__)
@@ -73,9 +75,10 @@ class Recording:
             target = Target(summary.requested_name(request.query, body) or target.name, created)
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
-            changes = sorted(map(str.strip, differences(*notes.specs)), key=lambda line: not line.startswith("Mode."))
+            found = differences(*map(self._with_network_names, notes.specs))
+            changes = sorted(map(str.strip, found), key=lambda line: not line.startswith("Mode."))
             lines = [*summary.of_request(request.query, {}, target.name), *changes]
-        elif self._action == "service.update":  # a rollback, which ignores the body
+        elif self._action == "service.update":  # a refused rollback, which ignores the body
             lines = summary.of_request(request.query, {}, target.name)
         elif self._action.endswith("exec") and (exec_id := created or request.match_info.get("exec")):
             lines = [*lines, f"exec={exec_id[:12]}"]
@@ -84,6 +87,14 @@ class Recording:
         result = "cancelled" if not status else "failed" if status >= 400 or notes.failed else "ok"
         entry = _entry(request, self._action, target, lines, result, status)
         self._backend.record(entry, notes.node_id or target.node_id)
+
+    def _with_network_names(self, spec: ServiceSpec | NodeSpec) -> ServiceSpec | NodeSpec:
+        """A stored spec has IDs, and a request may have names."""
+        if isinstance(spec, NodeSpec):
+            return spec
+        task = spec.task_template
+        named = [replace(each, target=self._backend.find("network", each.target).name) for each in task.networks]
+        return replace(spec, task_template=replace(task, networks=named))
 
 
 def recorded(backend: AuditBackend, route: Route) -> Route:
@@ -124,6 +135,8 @@ def record_denial(backend: AuditBackend, request: web.Request, route: Route | No
 
 def _target(backend: AuditBackend, request: web.Request, action: str) -> Target:
     ref = request.match_info.get("name") or request.match_info.get("id")
+    if action == "container.commit":
+        ref = request.query.get("container")
     return backend.find(action.partition(".")[0], ref) if ref else Target("")
 
 

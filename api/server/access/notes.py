@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from api.types.swarm import ServiceSpec
+from api.types.swarm import NodeSpec, ServiceSpec
 
 
 @dataclass(slots=True)
 class Notes:
-    specs: tuple[ServiceSpec, ServiceSpec] | None = None
-    """Of a service, before and after an update."""
+    specs: tuple[ServiceSpec, ServiceSpec] | tuple[NodeSpec, NodeSpec] | None = None
+    """Of a service or a node, before and after an update."""
     node_id: str = ""
     """The other node that carries out the request."""
     failed: bool = False

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from aiohttp import web
 
+from api.errors import ShoalError
+from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend
 from api.server.convert.swarm import node_view
 from api.server.http import Route, empty, filters, flag, read_json, reply
@@ -34,7 +38,10 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def update(request: web.Request) -> web.StreamResponse:
         control = backend.control()
         version = required_version(request)
-        await control.update_node(request.match_info["id"], await read_json(request, NodeSpec), version)
+        spec = await read_json(request, NodeSpec)
+        with suppress(ShoalError):  # the update reports it
+            notes_of(request).specs = (await control.get_node(request.match_info["id"])).spec, spec
+        await control.update_node(request.match_info["id"], spec, version)
         return empty(200)
 
     return [

@@ -104,8 +104,10 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             if before.previous_spec is None:
                 raise InvalidArgument("service does not have a previous spec")
         warnings: list[str] = []
-        if not back:
-            before = await control.get_service(request.match_info["id"])
+        before = await control.get_service(request.match_info["id"])
+        if back and before.previous_spec is not None:
+            notes_of(request).specs = before.spec, before.previous_spec
+        elif not back:
             local, read_back = flag(request, "localImage"), await _was_read_back(request)
             spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back)
             notes_of(request).specs = before.spec, spec

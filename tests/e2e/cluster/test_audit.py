@@ -116,6 +116,31 @@ def test_a_reader_is_denied_and_sees_no_values_of_other_nodes(lab: Lab) -> None:
     ]
 
 
+def test_entries_name_their_object_and_the_changes(lab: Lab) -> None:
+    def run(*words: str) -> str:
+        done = docker(lab, "m2", 0, *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    network = run("network", "create", "-doverlay", "back")
+    service = run("service", "create", "-d", "--name=short", "--replicas=0", "--network=back", "busybox")
+    current = Swarm(lab).get("/services/short")
+    current["Spec"]["TaskTemplate"]["Networks"] = [{"Target": "back"}]
+    current["Spec"]["Labels"] = {"a": "b"}
+    Swarm(lab).call("POST", f"/services/short/update?version={current['Version']['Index']}", current["Spec"])
+    run("service", "rollback", "-d", "short")
+    run("service", "rm", service[:12])
+    run("network", "rm", network[:12])
+    run("node", "update", "--label-add=zone=a", "m3")
+    assert [(each["Action"], each["ObjectID"], each.get("Summary")) for each in entries(lab, "m1", "short")[1:]] == [
+        ("service.update", service, ["Labels.a: none -> b"]),
+        ("service.update", service, ["rollback=previous", "Labels.a: b -> none"]),
+        ("service.remove", service, None),
+    ]
+    assert entries(lab, "m1", "back")[-1]["Action"] == "network.remove"
+    assert entries(lab, "m1", "m3")[-1]["Summary"] == ["Labels.zone: none -> a"]
+
+
 def test_changes_in_the_web_ui_bear_its_user(lab: Lab) -> None:
     link = Swarm(lab).call("POST", "/ui/keys", {"User": "Zoë"}).value
     done = lab.run("m1", sys.executable, "-c", BROWSER, link["Address"], link["Key"], STACK, timeout_s=200)
