@@ -35,6 +35,8 @@ CONNECT_S = 3.0
 HANDSHAKE_S = 15.0
 DIRECT_S = 4.0
 """For a direct connection with its handshake, if a manager can still be tried."""
+RELAY_S = 2.0
+"""For a manager to open a tunnel. One that takes longer is tried again after all other routes."""
 HANDSHAKES_MAX = 256
 """Connections that have not authenticated yet. The oldest one makes room for a new one."""
 RELAY_PREFERRED_S = 60.0
@@ -135,14 +137,21 @@ class PeerChannel:
         relays = list(self._managers())
         failures: list[str] = []
         routes = [*relays, *direct] if peer.node_id in self._direct_failed else [*direct, *relays]
-        for manager in routes:
+        first_tries = len(routes)
+        for index, manager in enumerate(routes):  # the list grows
+            has_other = index + 1 < len(routes)
+            opening = asyncio.timeout(RELAY_S if manager and has_other and index < first_tries else None)
             async with AsyncExitStack() as attempt:
                 try:
                     # Another program may have the port, and never respond.
-                    async with asyncio.timeout(DIRECT_S if not manager and routes[-1] else HANDSHAKE_S):
-                        link = await (self._relayed(manager, peer, attempt) if manager else self._direct(peer))
+                    async with asyncio.timeout(DIRECT_S if not manager and has_other else HANDSHAKE_S):
+                        async with opening:
+                            link = await (self._relayed(manager, peer, attempt) if manager else self._direct(peer))
                         stream = await self._handshake(link, peer, attempt)
                 except (ShoalError, OSError) as error:
+                    if opening.expired():
+                        routes.append(manager)
+                        continue
                     route = f"through manager {manager}" if manager else f"at {peer.addr} port {self._port}"
                     failures.append(f"{route}: {str(error) or 'timed out'}")
                     if not manager:

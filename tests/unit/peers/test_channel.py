@@ -6,6 +6,7 @@ import os
 import socket
 from contextlib import asynccontextmanager
 
+import grpc
 import pytest
 
 from api.errors import Forbidden, NotSupported, Unavailable
@@ -165,6 +166,20 @@ async def test_a_manager_relays_between_nodes_that_do_not_reach_each_other(tmp_p
         with pytest.raises(Forbidden, match="not for you"):
             async with manager.member.peers.connect(peer, "refuse") as stream:
                 await stream.receive(PeerHello)
+
+
+async def test_a_silent_manager_does_not_hide_a_node_that_is_reachable_again(monkeypatch):
+    monkeypatch.setattr(channel, "RELAY_S", 0.05)
+    monkeypatch.setattr(channel, "HANDSHAKE_S", 600)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        managers = [f"127.0.0.1:{silent.getsockname()[1]}"]
+        async with pair(identity("b"), own := identity("a")) as (_, port):
+            client = PeerChannel(lambda: own, lambda: managers, grpc.aio.insecure_channel, CLOCK, port)
+            with pytest.raises(TimeoutError):  # as during a partition
+                async with asyncio.timeout(0.5), client.connect(PeerAddress(node_id="b", addr="127.0.0.2"), "echo"):
+                    pass
+            async with asyncio.timeout(15), client.connect(B, "echo") as stream:
+                assert (await stream.receive(PeerHello)).service == "a"
 
 
 async def test_a_released_port_is_free_at_once_and_is_taken_back_later(monkeypatch):
