@@ -30,9 +30,13 @@ def of_stack(view: View, stack: str) -> list[StackRevision]:
     return sorted((each for each in view.all(StackRevision) if each.stack == stack), key=lambda each: each.number)
 
 
+def services_of(view: View, stack: str) -> list[Service]:
+    return [each for each in view.all(Service) if each.spec.labels.get(STACK_LABEL) == stack]
+
+
 def present(view: View, stack: str) -> list[ServiceSpec]:
     """The stack's services, as a revision stores them."""
-    specs = (each.spec for each in view.all(Service) if each.spec.labels.get(STACK_LABEL) == stack)
+    specs = (each.spec for each in services_of(view, stack))
     return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
 
 

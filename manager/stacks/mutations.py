@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.types.stacks import Result, StackLock, StackRevision
 from manager import operations as ops
+from manager.labels import canary
+from manager.spec import updatestatus
 from manager.stacks import history, locks
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -99,8 +101,14 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
 
 
 def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
+    """Includes the services' previous specs, except those that an unfinished update or a canary may return to."""
     locks.refuse_if_locked(batch.view, operation.stack, batch.now)
     for revision in history.of_stack(batch.view, operation.stack):
         batch.delete(revision)
     if (lock := batch.view.get(StackLock, operation.stack)) is not None:
         batch.delete(lock)
+    for service in history.services_of(batch.view, operation.stack):
+        paused = service.update_status is not None and service.update_status.state in updatestatus.PAUSES
+        needed = paused or updatestatus.under_way(service) or canary.promoted_spec(service) is not None
+        if service.previous_spec is not None and not needed:
+            batch.put(replace(service, previous_spec=None))

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotFound
+from api.client.client import Client
+from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.base import Api
-from api.types.stacks import RevisionView, StackHistory
+from api.types.stacks import STACK_LABEL, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
+from cli.swarm.deploy.changes import remove_old_versions
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.revert import target_of
 
@@ -35,7 +38,7 @@ def main(words: Sequence[str]) -> str:
     add("numbers", nargs="*", type=int, metavar="REVISION", help="one to see what it changed, or two to compare them")
     add("--show-values", action="store_true", help="also print the values of variables and arguments")
     add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
-    add("--clear", action="store_true", help="remove all revisions; the services stay as they are")
+    add("--clear", action="store_true", help="remove all revisions, previous specs, and old secrets and configs")
     parser.add_target()
     given = parser.parse(words)
     if len(given.numbers) > (0 if given.clear else 2):
@@ -45,8 +48,7 @@ def main(words: Sequence[str]) -> str:
         if not history.revisions and not history.present and history.lock is None:
             raise NotFound(f"stack {given.name} not found: docker stack ls lists the names")
         if given.clear:
-            client.request("DELETE", f"{stack_path(given.name)}/revisions")
-            return f"removed the history of {given.name}"
+            return _clear(client, given.name)
     if not given.numbers:
         revisions = [replace(each, services=[]) for each in history.revisions]
         return output.as_json(revisions) if given.json else _table(given.name, history)
@@ -59,6 +61,19 @@ def main(words: Sequence[str]) -> str:
     for each in changes:
         lines += [f"{each.verb} service {each.service}", *(f"    {line}" for line in each.differences)]
     return "\n".join(map(output.printable, lines if changes else [*lines, "no differences"]))
+
+
+def _clear(client: Client, stack: str) -> str:
+    """Raises Conflict if a service can still return to an earlier spec."""
+    client.request("DELETE", f"{stack_path(stack)}/revisions")
+    remove_old_versions(client, stack, [])
+    services = client.get("/services", list[dict[str, Any]], filters={"label": [f"{STACK_LABEL}={stack}"]})
+    if kept := sorted(each["Spec"]["Name"] for each in services if each.get("PreviousSpec")):
+        raise Conflict(
+            f"removed the revisions of {stack}, but not the previous spec and secrets of {', '.join(kept)}. "
+            "Finish the update or promote the canary, and clear the history again"
+        )
+    return f"removed the history of {stack}"
 
 
 def _table(stack: str, history: StackHistory) -> str:

@@ -220,11 +220,10 @@ def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: A
         project.write({"key": key})
         assert "same_web      2/2 running" in project.deploy("same")
     assert len(names(api, "secrets")) == 3, "those of all revisions"
-    project.command("history", "--clear", "same")
-    project.deploy("same")
-    assert len(names(api, "secrets")) == 2, "the present version, and the one of the previous spec"
     project.docker("service", "rollback", "same_web")
     assert project.run("same_web", "--", "cat", "/run/secrets/key") == "second"
+    project.command("history", "--clear", "same")
+    assert len(names(api, "secrets")) == 1
 
 
 def test_a_failed_update_is_explained_and_rolled_back(project: Project) -> None:

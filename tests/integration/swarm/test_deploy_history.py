@@ -200,3 +200,18 @@ def test_a_daemon_of_the_last_release_gets_no_lock_and_no_history(tmp_path: Path
         project.write({"conf/a": "text"})
         assert "is on this machine" in project.deploy("--no-project-mounts", "old", status=1)
         assert versions(old.at("1.44")) == {"api": "2", "web": "2"}
+
+
+def test_a_cleared_history_keeps_no_leaked_secret(api: Api, project: Project) -> None:
+    app = {"image": "busybox", "command": "sleep 1d", "stop_signal": "KILL", "secrets": ["key"]}
+    app["deploy"] = {"update_config": {"monitor": "1ms"}}
+    compose = {"services": {"app": app}, "secrets": {"key": {"file": "key"}}}
+    project.write({"compose.yaml": json.dumps(compose), "key": "leaked"})
+    project.deploy("leak")
+    (leaked,) = api.ok("GET", "/secrets")
+    project.write({"key": "new"})
+    project.deploy("leak")
+    project.command("history", "--clear", "leak")
+    assert leaked["ID"] not in [each["ID"] for each in api.ok("GET", "/secrets")]
+    assert "PreviousSpec" not in api.ok("GET", "/services/leak_app")
+    assert project.run("leak_app", "--", "cat", "/run/secrets/key") == "new"
