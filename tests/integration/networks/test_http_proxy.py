@@ -363,6 +363,11 @@ def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
         await node.apply(service("shop", "shop.test", 5), service("other", "other.test", 2))
         assert (await node.task_of("http://other.test/fail"), await node.task_of("http://shop.test/")) == (500, 503)
         await until(lambda: node.proxy.usage().unreachable == ["shop"])
+        await node.apply(service("shop", "shop.test", idle=(5,)))
+        await node.apply(service("shop", "shop.test", 6))
+        await node.proxy._reconcile(check=True)
+        await node.proxy._probe_unreachable()
+        assert node.proxy.usage().unreachable == ["shop"], "nothing listens at the new task either"
         await node.apply(service("shop", "shop.test", 2))
         await until(lambda: not node.proxy.usage().unreachable)
 

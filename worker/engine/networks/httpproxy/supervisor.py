@@ -12,6 +12,7 @@ import contextlib
 import errno
 import logging
 import os
+import random
 import resource
 import shutil
 import socket
@@ -28,7 +29,7 @@ from api.types.usage import ProxyUsage, RequestCounts
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import busy
 from base.unprivileged import User
-from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy import config, probe
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
 from worker.engine.networks.httpproxy.desired import Desired, derive, service_of
 from worker.engine.networks.httpproxy.logfiles import LogFiles
@@ -85,8 +86,8 @@ class HttpProxy:
         self._error = ""
         self._retry_s = 0.0
         self._counters: dict[str, Counters] = {}
-        self._unreachable: dict[str, dict[str, str]] = {}
-        """By pool: the servers that have accepted no connection."""
+        self._unreachable: set[str] = set()
+        """Pools that have accepted no connection since a request failed. New tasks or another port prove nothing."""
 
     def usage(self) -> ProxyUsage | None:
         """None on a node that should run no proxy."""
@@ -97,7 +98,8 @@ class HttpProxy:
         for pool, each in self._counters.items():
             requests, errors = counts.get(service_of(pool), (0, 0))
             counts[service_of(pool)] = RequestCounts(requests + each.requests, errors + each.errors)
-        return ProxyUsage(error=error, services=counts, unreachable=sorted(set(map(service_of, self._unreachable))))
+        unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
+        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable))
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
@@ -141,6 +143,15 @@ class HttpProxy:
             if self._assignment is not None:
                 with busy():
                     await self._reconcile(check=True)
+                    await self._probe_unreachable()
+
+    async def _probe_unreachable(self) -> None:
+        """One pool at each check, so that tasks which do not respond cannot delay the checks for long."""
+        pools = [pool for pool in self._unreachable if self._desired.servers.get(pool)]
+        if pools and self._assignment is not None:
+            targets = list(self._desired.servers[pool := random.choice(pools)].values())
+            if await asyncio.to_thread(probe.accepts, self._assignment.namespace, random.choice(targets)):
+                self._unreachable.discard(pool)
 
     async def _reconcile(self, *, check: bool = False) -> None:
         async with self._lock:
@@ -264,13 +275,14 @@ class HttpProxy:
             self._changed.set()
             return
         servers = self._desired.servers
-        self._unreachable = {key: each for key, each in self._unreachable.items() if servers.get(key) == each}
+        refusing = set(map(service_of, self._unreachable - servers.keys()))  # new options give a route a new pool
+        self._unreachable = {pool for pool in servers if pool in self._unreachable or service_of(pool) in refusing}
         for pool, now in counters.items():
             before = self._counters.get(pool, Counters(0, 0, 0, 0))
             if now.answered > before.answered:
-                self._unreachable.pop(pool, None)
+                self._unreachable.discard(pool)
             elif now.unconnected > before.unconnected and servers.get(pool):
-                self._unreachable[pool] = servers[pool]
+                self._unreachable.add(pool)
         self._counters = counters
 
     async def _kill_current(self, error: OSError) -> None:
@@ -326,7 +338,7 @@ class HttpProxy:
                 await process.kill()
             await asyncio.to_thread(shutil.rmtree, self._directory)
         self._certificates, self._users = CertificateFiles(self._directory), UserFiles(self._directory)
-        self._error, self._retry_s, self._counters, self._unreachable = "", 0.0, {}, {}
+        self._error, self._retry_s, self._counters, self._unreachable = "", 0.0, {}, set()
 
     async def _close_receiver(self) -> None:
         receiver, self._receiver = self._receiver, None
