@@ -42,6 +42,8 @@ class Message(Api, kw_only=True):
     title: str = ""
     text: str = ""
     problems: list[Problem] = []
+    ended: dict[str, str] = {}
+    """Of a resolution, by key. A new leader does not know the end of a problem that it has never seen."""
 
 
 class Incident(Record, frozen=True, kw_only=True):

@@ -33,7 +33,8 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
 
 
 async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) -> None:
-    clock, tracker, judged_ns, problem_list = manager.store.clock, ProblemTracker(), 0, manager.problem_list
+    clock, tracker, problem_list = manager.store.clock, ProblemTracker(), manager.problem_list
+    judged_ns = clock.now_ns()  # not at once: until it has caught up, a manager sees the problems of the past
     async with manager.store.watch([*KINDS, "tasks"]) as watch:
         known = objects_of(manager.store.view())
         store.add_entries(entries.of_state(manager.store.view()))

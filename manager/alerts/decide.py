@@ -68,6 +68,11 @@ class Timers:
     def lasted(self, key: str) -> int:
         return self._lasted.get(key, 0)
 
+    def ended(self, keys: Iterable[str]) -> str:
+        """When one of them was last seen; empty if that is unknown."""
+        seen = [self._seen[key] for key in keys if key in self._seen]
+        return rfc3339nano(max(seen) - max(seen) % NS) if seen else ""
+
     def gone(self, key: str) -> int:
         """Negative while the problem exists, also as a warning or a consequence, and while that is not known."""
         seen = self._seen.get(key, self._began + UNSEEN_NS)
@@ -92,7 +97,7 @@ def planned(
     """
     incidents = [_with_related(each, timers, delay_ns, now) for each in mailbox.open]
     gone = {each.problem.key: min(map(timers.gone, _keys(each))) for each in incidents}
-    resolved = []
+    resolved, ends = [], {each.problem.key: timers.ended(_keys(each)) for each in incidents}
     if any(time >= 2 * delay_ns for time in gone.values()):
         resolved = [each.problem for each in incidents if gone[each.problem.key] >= delay_ns]
         incidents = [each for each in incidents if gone[each.problem.key] < delay_ns]
@@ -109,7 +114,11 @@ def planned(
         replace(_shortened(each), consequences=[_shortened(one) for one in each.consequences[:PROBLEMS_MAX]])
         for each in new
     ]
-    messages = [*_messages(RESOLVED, resolved, origin, now), *_messages(FIRING, firing, origin, now)]
+    messages = [
+        replace(message, ended={each.key: ends[each.key] for each in message.problems if ends[each.key]})
+        for message in _messages(RESOLVED, resolved, origin, now)
+    ]
+    messages += _messages(FIRING, firing, origin, now)
     return replace(mailbox, open=incidents, queue=_bounded(mailbox.queue + messages) if messages else mailbox.queue)
 
 

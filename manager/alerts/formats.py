@@ -42,7 +42,8 @@ def text(message: Message) -> str:
         lines.append(f"Resolved: {each.what}" if message.status == RESOLVED else _sentence(each))
         lines += [f"  - {_sentence(consequence)}" for consequence in each.consequences]
         lines += [f"  Hint: {each.hint}"] if each.hint else []
-        lines += [f"  Began: {_moment(each.since)}", ""]
+        lines.append(f"  Began: {_moment(each.since)}")
+        lines += [f"  Ended: {_moment(message.ended[each.key])}", ""] if each.key in message.ended else [""]
     return "\n".join(map(_line, [*lines, f"Reported by {message.manager} at {_moment(message.time)}"]))
 
 

@@ -23,17 +23,25 @@ class StartTimes:
         """By key, ns."""
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
+        self._restored: set[str] = set()
+
+    def restore(self, times: Mapping[str, int], now: int) -> None:
+        """Take the times from before a restart."""
+        self.adopt(times, now)
+        self._restored = set(times)
 
     def adopt(self, times: Mapping[str, int], now: int) -> None:
-        """Take the leader's times, or those from before a restart."""
+        """Take the leader's times. A restored problem that the leader does not know has ended meanwhile."""
+        for key in self._restored - times.keys():
+            self._forget(key)
+        self._restored = set()
         self.times.update(times)
         self._seen.update({key: self._seen.get(key, now) for key in times})
 
     def stamped(self, problems: Iterable[Problem], now: int) -> list[Problem]:
         """The problems with their start times. One within the grace period of its check is a warning."""
         for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
-            del self._seen[key], self.times[key]
-            self._grace_began.pop(key, None)
+            self._forget(key)
         found = []
         for problem in problems:
             grace_ns = CHECKS[check_of(problem)].grace_s * NS
@@ -45,3 +53,7 @@ class StartTimes:
             severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found
+
+    def _forget(self, key: str) -> None:
+        for each in (self.times, self._seen, self._grace_began):
+            each.pop(key, None)

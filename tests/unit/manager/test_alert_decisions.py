@@ -15,7 +15,7 @@ from api.errors import InvalidArgument
 from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
 from api.types.overview import Problem
 from api.types.stacks import STACK_LABEL
-from base.clock import NS
+from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.spec.checks import as_warning, node_problem, service_problem
 from tests.unit.manager import make
@@ -31,6 +31,7 @@ SITE = service_problem("site-down", make.service(), "The site is down")
 class Leader:
     def __init__(self) -> None:
         self.now, self.timers, self.mailbox = NOW, decide.Timers(NOW), Mailbox()
+        self.sent = []
         self.wanted: Callable[[Problem], bool] = lambda fault: True
 
     def sees(self, seconds: int, *problems: Problem) -> list[tuple[str, ...]]:
@@ -40,6 +41,7 @@ class Leader:
             self.timers.look(problems, DELAY, self.now)
             self.mailbox = decide.planned(self.mailbox, self.timers, self.wanted, ORIGIN, DELAY, self.now)
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
+        self.sent += queue
         return [(message.status, *(each.what for each in message.problems)) for message in queue]
 
 
@@ -49,6 +51,7 @@ def test_a_fault_is_sent_once_after_the_delay_and_resolved_once() -> None:
     assert leader.sees(600, DOWN) == [("firing", DOWN.what)]
     assert leader.sees(50) + leader.sees(5, replace(DOWN, what="changed")) + leader.sees(100, as_warning(DOWN)) == []
     assert leader.sees(61) == [("resolved", DOWN.what)]
+    assert leader.sent[-1].ended == {DOWN.key: rfc3339nano(NOW + 784 * NS)}
     assert leader.sees(600) == []
 
 

@@ -36,6 +36,15 @@ def test_a_follower_takes_the_start_times_of_the_leader() -> None:
     assert follower.stamped([DISK], NOW + 9 * NS) == leader.stamped([DISK], NOW + 9 * NS)
 
 
+def test_a_problem_that_ended_while_a_manager_was_down_starts_again() -> None:
+    times = StartTimes()
+    times.restore({DISK.key: NOW - 300 * NS, "disk/n2": NOW - 200 * NS}, NOW)
+    times.stamped([DISK], NOW)  # before it has caught up
+    times.adopt({"disk/n2": NOW - 200 * NS}, NOW + 3 * NS)
+    times.stamped([DISK], NOW + 20 * NS)
+    assert times.times == {DISK.key: NOW + 20 * NS, "disk/n2": NOW - 200 * NS}
+
+
 def test_an_election_is_a_warning_and_a_lost_quorum_a_fault() -> None:
     times, leaderless = StartTimes(), [swarm_problem("no-leader", "The swarm has no leader")]
     severities = [times.stamped(leaderless, NOW + age * NS)[0].severity for age in (0, 3, 40, 46, 52, 58, 80)]
