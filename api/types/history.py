@@ -54,6 +54,8 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
 class TimelineQuery(Record, frozen=True, kw_only=True):
     service: str = ""
     """A name or a whole ID."""
+    stack: str = ""
+    """Selects the services whose names start with it and an underscore."""
     node_id: str = ""
     task_id: str = ""
     kinds: list[str] = []

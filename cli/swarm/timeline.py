@@ -5,8 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from datetime import datetime
+from typing import Any
 
-from api.errors import InvalidArgument
+from api.client.client import Client
+from api.errors import InvalidArgument, NotFound
 from api.types.history import ENTRIES_MAX, EVENT, KINDS, Timeline, TimelineEntryView
 from base.clock import NS, parse_time
 from cli import output
@@ -22,7 +24,7 @@ def main(words: Sequence[str]) -> str:
         ["--since 12h", "shop_web --kind task", "--node w1 --json"],
     )
     add = parser.add_argument
-    add("service", nargs="?", metavar=SERVICE, help="a name or a whole ID, also of a removed service")
+    add("service", nargs="?", metavar=SERVICE, help="a service or a stack, also a removed one")
     add("--node", metavar=NODE, help="only this node and its tasks")
     add("--kind", action="append", choices=KINDS, help="only such entries; can be repeated")
     add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
@@ -34,9 +36,13 @@ def main(words: Sequence[str]) -> str:
     given = parser.parse(words)
     if not 1 <= given.tail <= ENTRIES_MAX:
         raise InvalidArgument(f"invalid --tail {given.tail}: use a number from 1 to {ENTRIES_MAX}")
-    query = {"service": given.service, "node": given.node, "kind": ",".join(given.kind or ()), "limit": given.tail}
+    query = {"node": given.node, "kind": ",".join(given.kind or ()), "limit": given.tail}
     since = str(since_of(given.since, time.time_ns()) // NS)
     with connect(given, changes=False) as client:
+        if given.node:
+            _parameter(client, given.node, "node")
+        if given.service:
+            query[_parameter(client, given.service, "service", "stack")] = given.service
         found = client.get("/swarm/timeline", Timeline, since=since, **query)
     output.warn(*(f"the entries of manager {each.node} are missing: {each.reason}" for each in found.missing))
     if given.json:
@@ -44,6 +50,15 @@ def main(words: Sequence[str]) -> str:
     output.warn("there are older entries: raise --tail to see them" if found.more else "")
     rows = [(_local(each.time), each.kind, output.printable(_text(each))) for each in reversed(found.entries)]
     return output.table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
+
+
+def _parameter(client: Client, name: str, *choices: str) -> str:
+    """The first one for which the timeline knows the name. Raises NotFound."""
+    for each in choices:
+        query: dict[str, Any] = {each: name, "limit": 1}
+        if client.get("/swarm/timeline", Timeline, **query).entries:
+            return each
+    raise NotFound(f"the timeline has no entries about a {' or '.join(choices)} named {name}")
 
 
 def _local(moment: str) -> str:

@@ -147,6 +147,7 @@ class Database:
         """The newest first, and one more than the limit if there are more."""
         conditions: list[tuple[str, object]] = [
             ("type = 'service' AND ? IN (id, name)", query.service),
+            ("type = 'service' AND instr(name, ? || '_') = 1", query.stack),
             ("node = ?", query.node_id),
             ("key = ?", query.task_id),
             ("instr(?, kind)", " ".join(query.kinds)),

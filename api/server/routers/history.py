@@ -66,6 +66,7 @@ def _timeline_query(request: web.Request) -> TimelineQuery:
         raise InvalidArgument(f"invalid value for limit: expected a number from 0 to {ENTRIES_MAX}")
     return TimelineQuery(
         service=_name(request, "service"),
+        stack=_name(request, "stack"),
         node_id=_name(request, "node"),
         task_id=_name(request, "task"),
         kinds=kinds,

@@ -178,6 +178,8 @@ def test_the_history_survives_a_restart_of_all_managers(lab: Lab) -> None:
     assert b'"name":"shop_worker"' in events
     assert set(rates) <= set(Swarm(lab).get("/swarm/rates?node=m1")["MemoryBytes"])
     assert "shop_worker.1 failed on w1: task: non-zero exit (3)" in shoal(lab, "timeline", "--node=w1", "-n1000").stdout
+    assert "service shop_worker removed" in shoal(lab, "timeline", "shop", "-n1000").stdout
+    assert "no entries about a service or stack named sho" in shoal(lab, "timeline", "sho").stderr
 
 
 async def test_the_web_ui_tells_when_a_removed_service_first_crashed_and_what_it_printed(lab: Lab, tab: Tab) -> None:
