@@ -20,6 +20,7 @@ from api.client.target import local
 from api.errors import Conflict
 from api.wire.hosts import DEFAULT_HOST
 from base import logsetup, privileges
+from cli import output
 from cli.parser import Parser
 
 ADDRESS = "127.0.0.1"
@@ -34,13 +35,13 @@ def main(words: Sequence[str]) -> str:
         examples=["", "--read-only --port 8090"],
         description="Serve the web UI on loopback until Ctrl-C, and print a login link.",
     )
-    parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
+    parser.add_argument("-H", "--host", help="unix socket of the daemon (default: DOCKER_HOST if it is one)")
     parser.add_argument("--port", type=int, default=0, help="port on loopback (default: a free one)")
     parser.add_argument("--read-only", action="store_true", help="make the web UI read-only")
     parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
     given = parser.parse(words)
     user = os.environ.get("SUDO_USER") or getpass.getuser()
-    with Client(local(given.host), version="", timeout_s=ASK_S) as client:
+    with Client(local(given.host or _default_host()), version="", timeout_s=ASK_S) as client:
         if given.key:
             found = client.post("/ui/keys", dict[str, str], {"User": user})
             return link(found["Address"], found["Key"])
@@ -52,6 +53,13 @@ def main(words: Sequence[str]) -> str:
         raise Conflict(f"failed to listen on {ADDRESS}:{given.port}: {error}") from None
     asyncio.run(_serve(client.target.path, listener, user, read_only=given.read_only))
     return ""
+
+
+def _default_host() -> str:
+    if (named := os.environ.get("DOCKER_HOST") or DEFAULT_HOST).startswith("unix://"):
+        return named
+    output.warn("DOCKER_HOST is not a unix socket, so this is the web UI of this host's daemon")
+    return DEFAULT_HOST
 
 
 def link(address: str, key: str) -> str:
