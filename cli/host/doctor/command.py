@@ -117,6 +117,8 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
+    if in_swarm and (tunnel := await asyncio.to_thread(hostfacts.wireguard_port)):  # it carries the overlay's ports
+        reached = [*(each for each in reached if each.endswith("/tcp")), f"{tunnel}/udp"]
     return [
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),

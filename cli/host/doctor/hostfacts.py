@@ -15,7 +15,8 @@ from pathlib import Path
 import msgspec
 from cryptography import x509
 
-from api.errors import Internal
+from api.errors import Internal, ShoalError
+from api.types.wireguard import LINK as WIREGUARD_LINK
 from base import openfiles
 from base.clock import NS
 from ca.identity import CERTIFICATE
@@ -26,6 +27,7 @@ from cli.host.doctor.kernel import Kernel, filters
 from daemon.config.settings import Config
 from worker.engine.networks.firewall import foreignrules, legacy
 from worker.engine.networks.kernel.nft import Context
+from worker.engine.networks.wireguard import link as wireguard
 from worker.engine.runtime.host import read_host
 
 PROGRAM_S = 2.0
@@ -188,6 +190,14 @@ def lock_holder(data_root: Path) -> int:
     foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
     lines = (line.split() for line in _text("/proc/locks").splitlines())
     return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
+
+
+def wireguard_port() -> int:
+    """0 while WireGuard is off."""
+    with suppress(ShoalError, OSError, ValueError):
+        if wireguard.wg("show", WIREGUARD_LINK, "peers").strip():
+            return int(wireguard.wg("show", WIREGUARD_LINK, "listen-port"))
+    return 0
 
 
 # --- firewalls -------------------------------------------------------------------------------------------------------

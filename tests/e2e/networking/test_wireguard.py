@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from lab import hosts, swarm
-from lab.lab import running
+from lab.lab import HOST_BIN, running
 from lab.network import GATEWAY
 from lab.paths import WIREGUARD_TOOLS, program, tool_environment
 from lab.wait import until
@@ -141,6 +141,14 @@ def test_it_outlives_the_daemon_and_its_rules_are_repaired(lab):
     nft(lab, "w1", "delete table inet shoal_wireguard")
     until(lambda: "shoal_wireguard" in nft(lab, "w1", "list tables"), timeout_s=30, what="the rules to return")
     assert not accepts_plain_vxlan(lab)
+
+
+def test_the_doctor_names_its_port_if_a_firewall_lacks_it(lab):
+    nft(lab, "w1", "table inet filter { chain input { type filter hook input priority 0; policy drop; }; }")
+    try:
+        assert "no rule allows 51820/udp" in lab.run("w1", "sh", "-c", f"PATH={HOST_BIN}:$PATH {SHOAL} doctor").stdout
+    finally:
+        nft(lab, "w1", "delete table inet filter")
 
 
 def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab):
