@@ -248,3 +248,9 @@ def test_changed_runs_only_the_on_request_tests_of_the_changes(tree: Path) -> No
     (tree / "cli/swarm/deploy/new.py").touch()
     code, said, summary = run(tree, "--changed", "HEAD")
     assert (code, [line.split()[:4] for line in summary[1:-1]]) == (0, [["thorough", "1", "0", "0"]]), said
+
+
+def test_a_stage_whose_tests_were_all_skipped_is_not_reported_as_ok(tree: Path) -> None:
+    add(tree, "transcripts/test_one.py", "import pytest\ndef test_skips():\n    pytest.skip()\n")
+    code, _, summary = run(tree, "--only", "transcripts")
+    assert (code, summary) == (0, ["transcripts: skipped (all of its tests)", "no failure"])
