@@ -182,6 +182,11 @@ class Node(Record, frozen=True, kw_only=True):
     """The latest times at which the node went down unplanned, ns."""
     wireguard: WireGuardMember | None = None
 
+    @property
+    def shown_name(self) -> str:
+        """Its host name, or its ID until that is known."""
+        return (self.description.hostname if self.description is not None else "") or self.id
+
 
 class WireGuardConfig(Record, frozen=True, kw_only=True):
     """Exists unless WireGuard is off on all nodes."""

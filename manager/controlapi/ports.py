@@ -7,10 +7,9 @@ from collections.abc import Iterable
 from api.errors import InvalidArgument
 from api.types.objects import Node, Service
 from api.types.swarm import ServiceSpec
+from api.wire import pools
 from base.hostport import split
 from manager.store.view import View
-
-DATA_PATH_PORT = 4789
 
 
 def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) -> None:
@@ -33,7 +32,7 @@ def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) 
 def check_not_reserved(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:
     """Raises InvalidArgument for a new ingress port that would take the swarm's own traffic on every node."""
     cluster = view.cluster()
-    reserved = {("udp", (cluster.wire.port if cluster is not None else 0) or DATA_PATH_PORT): "overlay networks"}
+    reserved = {("udp", (cluster.wire.port if cluster is not None else 0) or pools.PORT): "overlay networks"}
     for node in view.all(Node):
         if node.manager_status is not None and node.manager_status.addr:
             reserved["tcp", int(split(node.manager_status.addr)[1])] = "managers"

@@ -9,6 +9,7 @@ from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from api.types.wireguard import Phase
+from api.wire import pools
 from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN
@@ -16,7 +17,6 @@ from manager.spec.underlay import underlay
 from manager.store.view import View
 from manager.wireguard import plans as wireguard
 
-VXLAN_PORT = 4789
 NAMED_MAX = 5
 
 
@@ -24,18 +24,18 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
     """Between ready nodes only: a node that is down is a problem of its own."""
     ready = {node.id: node for node in view.all(Node) if node.status.state is NodeState.READY}
     cluster = view.cluster()
-    port = (cluster.wire.port if cluster is not None else 0) or VXLAN_PORT
+    port = (cluster.wire.port if cluster is not None else 0) or pools.PORT
     if (config := wireguard.config_of(view)) is not None and config.phase >= Phase.USED:
         port = config.port
     for node in ready.values() if config is not None else ():
         if error := wireguard.report_of(node).error:
-            what = f"WireGuard does not work on node {node_name(node)}"
+            what = f"WireGuard does not work on node {node.shown_name}"
             yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
     for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
         yield node_problem(
             "overlay",
             node,
-            f"Node {node_name(node)} is unreachable on overlay networks from {listed(others)}",
+            f"Node {node.shown_name} is unreachable on overlay networks from {listed(others)}",
             "probes over VXLAN get no response, so containers on these nodes cannot reach each other",
             f"check that firewalls allow UDP port {port} between these nodes, in both directions",
         )
@@ -55,19 +55,19 @@ def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, No
         yield node_problem(
             "mtu",
             node,
-            f"The path MTU of {node_name(node)} is below {PATH_MTU_MIN}",
+            f"The path MTU of {node.shown_name} is below {PATH_MTU_MIN}",
             f"it is about {mtu}, and overlay networks do not adapt so far, so large packets are lost",
             hint,
         )
     elif adapting and cause is not None and mtu < BETWEEN_HOSTS:
-        what, why = f"Node {node_name(node)} lowers the MTU of overlay networks", f"its path MTU is {mtu}"
+        what, why = f"Node {node.shown_name} lowers the MTU of overlay networks", f"its path MTU is {mtu}"
         yield node_problem("low-mtu", node, what, why, hint)
     for network in view.all(SwarmNetwork):
         if network.pool6 is not None and inner_mtu(network.spec, mtu) < MTU_MIN:
             yield node_problem(
                 "mtu",
                 node,
-                f"The path MTU of {node_name(node)} is too small for the network {network.spec.name}",
+                f"The path MTU of {node.shown_name} is too small for the network {network.spec.name}",
                 f"it is {mtu}, and IPv6 needs {MTU_MIN} inside the tunnel, so large packets are lost",
                 "raise the MTU between the nodes, or use a network without IPv6",
                 part=network.id,
@@ -93,12 +93,8 @@ def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Itera
         for other in filter(None, map(by_address.get, usages[node_id].unreachable)):
             ends.setdefault(node_id, set()).add(other)
             ends.setdefault(other, set()).add(node_id)
-    for node_id in sorted(ends, key=lambda each: (len(ends[each]), node_name(nodes[each])), reverse=True):
+    for node_id in sorted(ends, key=lambda each: (len(ends[each]), nodes[each].shown_name), reverse=True):
         if others := ends[node_id] - {node_id}:
-            yield nodes[node_id], sorted(node_name(nodes[other]) for other in others)
+            yield nodes[node_id], sorted(nodes[other].shown_name for other in others)
         for other in others:
             ends[other].discard(node_id)
-
-
-def node_name(node: Node) -> str:
-    return node.description.hostname if node.description is not None else node.id

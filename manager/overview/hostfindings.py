@@ -9,7 +9,6 @@ from api.types.auth import login_digest
 from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.usage import FINDINGS_MAX, NodeUsage
-from manager.overview.datapaths import node_name
 from manager.spec.checks import HOST_CHECKS, node_problem, service_problem
 from manager.store.view import View
 
@@ -21,7 +20,7 @@ def host_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
     for node_id, usage in sorted(usages.items()):
         if not usage.findings or (node := view.get(Node, node_id)) is None:
             continue
-        name = node_name(node)
+        name = node.shown_name
         for each in usage.findings[:FINDINGS_MAX]:
             check = each.check if each.check in HOST_CHECKS else "host"
             what, why, hint, part = (text[:TEXT_MAX] for text in (each.what, each.why, each.hint, each.part))

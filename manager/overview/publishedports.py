@@ -8,7 +8,7 @@ from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
 from api.wire.publishing import PREFIX
-from manager.overview.datapaths import listed, node_name
+from manager.overview.datapaths import listed
 from manager.spec.checks import service_problem
 from manager.store.view import View
 
@@ -20,7 +20,7 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
     for node, report in reports:
         for service_id, ports in report.shared_ports.items():
             for port in ports:
-                shared.setdefault((service_id, port), []).append(node_name(node))
+                shared.setdefault((service_id, port), []).append(node.shown_name)
     for (service_id, port), nodes in sorted(shared.items()):
         if (service := view.get(Service, service_id)) is not None:
             yield service_problem(

@@ -94,7 +94,7 @@ def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
 
 
 def _check_node(node: Node, subnet: IPv4Network) -> None:
-    name, address = plans.name_of(node), outer_address(node)
+    name, address = node.shown_name, outer_address(node)
     if node.description is not None and node.description.level < WIREGUARD_LEVEL:
         raise NotSupported(f"node {name} runs a release without WireGuard: upgrade all nodes first")
     if ":" in address:

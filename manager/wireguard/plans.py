@@ -20,10 +20,9 @@ from api.types.wireguard import (
     WireGuardReport,
     WireGuardStatus,
 )
+from api.wire import pools
 from manager.spec.underlay import outer_address
 from manager.store.view import View
-
-VXLAN_PORT = 4789
 
 
 def config_of(view: View) -> WireGuardConfig | None:
@@ -32,10 +31,6 @@ def config_of(view: View) -> WireGuardConfig | None:
 
 def report_of(node: Node) -> WireGuardReport:
     return (node.description and node.description.wireguard) or WireGuardReport()
-
-
-def name_of(node: Node) -> str:
-    return (node.description and node.description.hostname) or node.id
 
 
 def with_member(node: Node, config: WireGuardConfig | None, nodes: Iterable[Node]) -> Node:
@@ -118,7 +113,7 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
         if _address(each) not in relayed
     }
     checking = config.enabled and config.phase is Phase.PREPARED
-    check = {_address(each): name_of(each) for each in others if checking and _is_ready(each)}
+    check = {_address(each): each.shown_name for each in others if checking and _is_ready(each)}
     detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12] if checking else ""
     return WireGuardPlan(
         phase=node.wireguard.phase,
@@ -126,7 +121,7 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
         address=f"{node.wireguard.address}/{IPv4Network(config.subnet).prefixlen}",
         endpoint=outer_address(node),
         port=config.port,
-        data_port=(cluster.wire.port if cluster is not None else 0) or VXLAN_PORT,
+        data_port=(cluster.wire.port if cluster is not None else 0) or pools.PORT,
         peers=list(peers.values()),
         check=check,
     )
@@ -167,14 +162,14 @@ def status_of(view: View) -> WireGuardStatus:
     nodes = [
         WireGuardNode(
             node_id=each.id,
-            node=name_of(each),
+            node=each.shown_name,
             address=each.wireguard.address if each.wireguard is not None else "",
             endpoint=outer_address(each),
             behind_nat=_is_behind_nat(each),
             state=_state(view, config, each),
             error=report_of(each).error,
         )
-        for each in sorted(view.all(Node), key=name_of)
+        for each in sorted(view.all(Node), key=lambda node: node.shown_name)
     ]
     is_on = config.phase is Phase.ENFORCED and all(each.state != "pending" for each in nodes)
     relay = _relay(_members(view)) if any(each.behind_nat for each in nodes) else None
@@ -182,6 +177,6 @@ def status_of(view: View) -> WireGuardStatus:
         state="turning off" if not config.enabled else "on" if is_on else "turning on",
         subnet=config.subnet,
         port=config.port,
-        relay=name_of(relay) if relay is not None else "",
+        relay=relay.shown_name if relay is not None else "",
         nodes=nodes,
     )

@@ -12,6 +12,7 @@ from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, SwarmView, TaskView
+from api.wire import pools
 from cli import output
 from cli.swarm.deploy.retry import retried
 from cli.swarm.nodes import firewall
@@ -20,7 +21,6 @@ from cli.swarm.nodes.state import FIREWALL, SSH, State, address_of, labels_of, n
 
 POLL_S: Final = 0.5
 NOTICE_S: Final = 10.0
-DATA_PORT: Final = 4789
 
 
 def read(client: Client) -> State:
@@ -81,7 +81,7 @@ def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
 
 
 def data_port(client: Client | None) -> int:
-    return (client and retried(lambda: client.get("/swarm", SwarmView)).data_path_port) or DATA_PORT
+    return (client and retried(lambda: client.get("/swarm", SwarmView)).data_path_port) or pools.PORT
 
 
 def with_firewalls(nodes: Iterable[NodeView]) -> list[NodeView]:
