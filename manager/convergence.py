@@ -12,7 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from api.errors import NotFound
+from msgspec.structs import replace
+
+from api.errors import NotFound, ShoalError
 from api.types.objects import Node, NodeState, Service, SwarmNetwork
 from manager import operations as ops
 from manager.allocator.networks import has_virtual_ips, of_nodes, wanted_networks
@@ -27,16 +29,25 @@ SETTLE_S = 3.0
 """The limit: enough for several commits, also on a slow link."""
 
 
-def service_settled(view: View, service: Service) -> bool:
-    """Whether the service has its ports and addresses, and the update of its tasks has begun."""
+def service_settled(view: View, service: Service, before: Service | None = None) -> bool:
+    """Whether the service has its ports and addresses, and the update of its tasks has begun. `before`: the service
+    before its last change."""
     wanted = wanted_networks(service, _ingress(view), of_nodes(view.all(SwarmNetwork)))
     if not is_allocated(service) or not has_virtual_ips(service, wanted):
         return False
     if service.job is not None or has_runs(service):  # their tasks keep their spec
         return True
+    if before is not None and _only_scaled(before, service):
+        return True
     return service.update_status is not None or not any(
         is_dirty(task, service) for task in view.tasks_of_service(service.id) if task.wanted
     )
+
+
+def _only_scaled(before: Service, after: Service) -> bool:
+    """Another number of replicas starts no update, unless an earlier update has left old tasks behind."""
+    same = replace(before.spec, mode=after.spec.mode) == after.spec and before.endpoint == after.endpoint
+    return same and before.id == after.id and before.update_status is None
 
 
 def node_settled(view: View, node: Node) -> bool:
@@ -70,10 +81,13 @@ class Convergence:
             return service_id
 
         async def update_service(operation: ops.UpdateService) -> None:
+            before = None
+            with suppress(ShoalError):  # the operation reports it
+                before = find_service(self._store.view(), operation.ref)
             await inner[ops.UpdateService](operation)
             with suppress(NotFound):  # removed since
                 service_id = find_service(self._store.view(), operation.ref).id
-                await self._until(lambda view: self._service(view, service_id))
+                await self._until(lambda view: self._service(view, service_id, before))
 
         async def create_network(operation: ops.CreateNetwork) -> Any:
             network_id = await inner[ops.CreateNetwork](operation)
@@ -109,9 +123,9 @@ class Convergence:
         await self._until(settled)
 
     @staticmethod
-    def _service(view: View, service_id: str) -> bool:
+    def _service(view: View, service_id: str, before: Service | None = None) -> bool:
         service = view.get(Service, service_id)
-        return service is None or service_settled(view, service)
+        return service is None or service_settled(view, service, before)
 
     async def _until(self, settled: Callable[[View], bool]) -> None:
         loop = asyncio.get_running_loop()

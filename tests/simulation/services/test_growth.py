@@ -8,10 +8,13 @@ from contextlib import closing
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
+from api.types.objects import UpdateStatus
+from manager.convergence import service_settled
 from manager.orchestrator.plan import plan_service
 from tests.simulation.services.scenarios import Scenario, spec_of
-from tests.simulation.services.specs import with_replicas
+from tests.simulation.services.specs import with_image, with_replicas
 from tests.support.calls import counted_calls
 
 
@@ -40,3 +43,19 @@ def test_one_task_costs_the_same_beside_6_and_60_others(change: Callable[[Scenar
     assert few["plan_slot"] > 0
     assert few["decide"] > 0
     assert many == few
+
+
+@pytest.mark.parametrize(
+    ("scaled", "status", "settled"), [(True, None, True), (True, "paused", False), (False, None, False)]
+)
+def test_the_response_to_scaling_waits_for_no_task_unless_an_update_resumes(
+    swarm: Scenario, scaled: bool, status: str | None, settled: bool
+) -> None:
+    swarm.create(spec_of(replicas=3))
+    running = swarm.service("web")
+    spec = with_image(running.spec, "v2")
+    before = replace(running, spec=spec, update_status=UpdateStatus(state=status) if status else None)
+    after = replace(running, spec=with_replicas(spec, 4), spec_version=running.spec_version + 1)
+    with counted_calls("manager/orchestrator") as calls:
+        assert service_settled(swarm.store.view(), after, before if scaled else running) is settled
+    assert ("is_dirty" not in calls) is settled
