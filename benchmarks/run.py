@@ -13,6 +13,13 @@ ROOT = Path(__file__).resolve().parent.parent
 PYTHON = ROOT / ".venv" / "bin" / "python"
 
 
+def positive(text: str) -> int:
+    """An argument that must be 1 or more."""
+    if (number := int(text)) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return number
+
+
 def main() -> int:
     """Choose and run one benchmark."""
     parser = argparse.ArgumentParser(prog="script/bench", description="Benchmarks of Shoal beside a real dockerd.")
@@ -90,6 +97,12 @@ def main() -> int:
     growth.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
     growth.add_argument("--services", type=int, default=500, help="at 10x (default 500)")
     growth.add_argument("--tasks", type=int, default=200, help="at 10x (default 200)")
+    peers = commands.add_parser("peers", help="beside Docker Swarm, Kubernetes and Nomad: starts, updates, memory, CPU")
+    systems = ["shoal", "swarm", "kubernetes", "nomad"]
+    peers.add_argument("--systems", nargs="+", choices=systems, default=systems)
+    peers.add_argument("--turns", type=positive, default=3, help="of each system (default 3)")
+    peers.add_argument("--idle", type=positive, default=15, help="seconds of measuring idle CPU (default 15)")
+    peers.add_argument("--quick", action="store_true", help="a fifth of the tasks")
     arguments = parser.parse_args()
     if Path(sys.prefix) != ROOT / ".venv":  # started by the machine's Python
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), *sys.argv[1:]])
@@ -116,6 +129,7 @@ def main() -> int:
     from benchmarks import store as store_benchmark
     from benchmarks import volumes as volumes_benchmark
     from benchmarks import wireguard as wireguard_benchmark
+    from benchmarks.peers import measure as peers_benchmark
     from lab.paths import LabError
 
     try:
@@ -136,6 +150,10 @@ def main() -> int:
         elif arguments.what == "growth":
             growth_benchmark.run(
                 parts=arguments.parts, engines=arguments.engines, services=arguments.services, tasks=arguments.tasks
+            )
+        elif arguments.what == "peers":
+            peers_benchmark.run(
+                names=arguments.systems, turns=arguments.turns, idle_s=arguments.idle, quick=arguments.quick
             )
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)

@@ -66,10 +66,12 @@ class Lab:
         timeout_s: float = 60.0,
         unprivileged: bool = False,
         behind_nat: Sequence[str] = (),
+        start_engines: bool = True,
     ) -> None:
         """Make the hosts and start their engines; returns when every engine answers /_ping. Calls `down` after a
         failure. `unprivileged`, or SHOAL_LAB_UNPRIVILEGED=1 for all labs, gives each host a user namespace. The
-        hosts of `behind_nat` have private addresses, and accept connections only from the registry's host."""
+        hosts of `behind_nat` have private addresses, and accept connections only from the registry's host.
+        Without `start_engines`, the hosts run nothing until `start`."""
         unprivileged = unprivileged or os.environ.get("SHOAL_LAB_UNPRIVILEGED") == "1"
         if os.geteuid() != 0:
             raise LabError("a lab needs root, to create namespaces, mounts and cgroups")
@@ -99,6 +101,8 @@ class Lab:
                 self._power_on_registry()
             for name in members:
                 self._power_on(name)
+            if not start_engines:
+                return
             for name in members:
                 self._start_engine(name)
             for name in members:

@@ -1,0 +1,147 @@
+"""Observes tasks by their HTTP responses and systems by the kernel's accounting, without asking an orchestrator."""
+
+import contextlib
+import ctypes
+import http.client
+import os
+import signal
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks.peers.system import NODES, PORT, PUBLISHED_PORT, WORKERS
+from lab import cgroups
+from lab.lab import Lab
+from lab.paths import LabError
+
+CLONE_NEWNET = 0x40000000
+CONNECT_S, RESPONSE_S = 0.05, 5.0
+"""A dropped SYN must not delay the next attempt."""
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def network_of(lab: Lab, host: str) -> str:
+    """The path of a host's network namespace."""
+    return f"/proc/{_init(lab, host)}/ns/net"
+
+
+def get(namespace: str, address: str, port: int, path: str = "/", *, tls: ssl.SSLContext | None = None) -> str | None:
+    """The body of a successful response to a GET from this network namespace, or None."""
+    try:
+        with _socket_in(namespace) as link, contextlib.closing(http.client.HTTPConnection(address, port)) as client:
+            link.settimeout(CONNECT_S)
+            link.connect((address, port))
+            link.settimeout(RESPONSE_S)
+            client.sock = tls.wrap_socket(link, server_hostname=address) if tls else link
+            client.request("GET", path)
+            response = client.getresponse()
+            return response.read().decode() if response.status == 200 else None
+    except (OSError, http.client.HTTPException):
+        return None
+
+
+class Observer:
+    def __init__(self, lab: Lab) -> None:
+        self._lab = lab
+        self._outside = network_of(lab, "switch")
+        self._addresses = [lab.host(worker).address for worker in WORKERS]
+        self._procs = [f"/proc/{_init(lab, worker)}/root/proc" for worker in WORKERS]
+        self._responses: dict[str, str] = {}
+        self._unrelated: set[str] = set()
+
+    def published(self) -> str | None:
+        """The response on the published port of any worker, to a client outside the cluster."""
+        return next(filter(None, (get(self._outside, each, PUBLISHED_PORT) for each in self._addresses)), None)
+
+    def serving(self) -> Counter[str]:
+        """For each release, the number of tasks that have responded and whose server still runs.
+
+        A load balancer would hide single tasks, so each new httpd gets a request in its own network namespace.
+        """
+        present = {f"{proc}/{pid}" for proc in self._procs for pid in os.listdir(proc) if pid.isdigit()}
+        self._unrelated &= present
+        self._responses = {process: text for process, text in self._responses.items() if process in present}
+        for process in present - self._unrelated - self._responses.keys():
+            command = _command_line(process)
+            if command.startswith(b"httpd\0"):
+                if response := get(f"{process}/ns/net", "127.0.0.1", PORT):
+                    self._responses[process] = response
+            elif command and b"httpd" not in command:  # a server begins as a fork of the shell, whose script names it
+                self._unrelated.add(process)
+        return Counter(response.split()[0] for response in set(self._responses.values()))
+
+    def crash(self) -> None:
+        """SIGKILL for the main process of the only task."""
+        shells = [
+            pid for pid in self._processes() if _is_workload(pid) and b"httpd -f" in _command_line(f"/proc/{pid}")
+        ]
+        if len(shells) != 1:
+            raise LabError(f"expected one task, found {len(shells)}")
+        os.kill(shells[0], signal.SIGKILL)
+
+    def memory_mb(self) -> dict[str, float]:
+        """PSS by process name, of everything on the nodes but the containers' and the lab's own processes."""
+        inits = {_init(self._lab, node) for node in NODES}
+        found: dict[str, float] = {}
+        for pid in self._processes() - inits:
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                name = Path(f"/proc/{pid}/comm").read_text().strip()
+                if name not in ("unshare", "nsenter") and not _is_workload(pid):
+                    found[name] = found.get(name, 0) + pss_mb(Path(f"/proc/{pid}/smaps_rollup").read_text())
+        return found
+
+    def cpu_s(self) -> float:
+        """The CPU time of all that ever ran on the nodes. Tasks use none while they get no requests."""
+        return sum(cgroups.processor_s(self._lab.name, node) for node in NODES)
+
+    def _processes(self) -> set[int]:
+        return {pid for node in NODES for pid in cgroups.processes(self._lab.name, node)}
+
+
+def pss_mb(rollup: str) -> float:
+    """The proportional set size in the text of a smaps_rollup file."""
+    return sum(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:")) * 1024 / 1e6
+
+
+def _is_workload(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/exe").readlink().name == "busybox"
+    except OSError:
+        return False
+
+
+def _command_line(process: str) -> bytes:
+    try:
+        with open(f"{process}/cmdline", "rb", buffering=0) as file:
+            return file.read(4096)
+    except OSError:
+        return b""
+
+
+def _init(lab: Lab, host: str) -> int:
+    init = lab.host(host).init
+    assert init is not None
+    return init.pid
+
+
+def _socket_in(namespace: str) -> socket.socket:
+    with _entered(namespace):
+        return socket.socket()
+
+
+@contextlib.contextmanager
+def _entered(namespace: str) -> Iterator[None]:
+    """Move this thread to a network namespace for the block."""
+    with open("/proc/thread-self/ns/net", "rb") as own, open(namespace, "rb") as other:
+        try:
+            _set_namespace(other.fileno())
+            yield
+        finally:
+            _set_namespace(own.fileno())
+
+
+def _set_namespace(descriptor: int) -> None:
+    if _libc.setns(descriptor, CLONE_NEWNET) != 0:
+        raise LabError(f"setns: {os.strerror(ctypes.get_errno())}")
