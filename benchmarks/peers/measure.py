@@ -60,13 +60,13 @@ class Turn:
         began = time.monotonic()
         self._system.start(self._lab)
         self._system.create(self._lab, app)
-        first = until(self._observer.published, timeout_s=TIMEOUT_S, what="the published port")
-        yield "from nothing to a serving app, s", time.monotonic() - began
+        first, served = self._observer.wait_published()
+        yield "from nothing to a serving app, s", served - began
         self._converge(app)
         self._observer.crash()
         began = time.monotonic()
-        until(lambda: self._observer.published() not in (None, first), timeout_s=TIMEOUT_S, what="the restart")
-        yield "a crashed task serving again, s", time.monotonic() - began
+        _, served = self._observer.wait_published(other_than=first)
+        yield "a crashed task serving again, s", served - began
         self._system.remove(self._lab, app)
         self._wait_serving()
 

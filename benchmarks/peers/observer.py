@@ -7,18 +7,20 @@ import os
 import signal
 import socket
 import ssl
+import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from benchmarks.peers.system import NODES, PORT, PUBLISHED_PORT, WORKERS
+from benchmarks.peers.system import NODES, PORT, PUBLISHED_PORT, TIMEOUT_S, WORKERS
 from lab import cgroups
 from lab.lab import Lab
 from lab.paths import LabError
+from lab.wait import until
 
 CLONE_NEWNET = 0x40000000
-CONNECT_S, RESPONSE_S = 0.05, 5.0
-"""A dropped SYN must not delay the next attempt."""
+PUBLISHED_TIMEOUT_S = 1.0
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -27,13 +29,20 @@ def network_of(lab: Lab, host: str) -> str:
     return f"/proc/{_init(lab, host)}/ns/net"
 
 
-def get(namespace: str, address: str, port: int, path: str = "/", *, tls: ssl.SSLContext | None = None) -> str | None:
+def get(
+    namespace: str,
+    address: str,
+    port: int,
+    path: str = "/",
+    *,
+    tls: ssl.SSLContext | None = None,
+    timeout_s: float = 5.0,
+) -> str | None:
     """The body of a successful response to a GET from this network namespace, or None."""
     try:
         with _socket_in(namespace) as link, contextlib.closing(http.client.HTTPConnection(address, port)) as client:
-            link.settimeout(CONNECT_S)
+            link.settimeout(timeout_s)
             link.connect((address, port))
-            link.settimeout(RESPONSE_S)
             client.sock = tls.wrap_socket(link, server_hostname=address) if tls else link
             client.request("GET", path)
             response = client.getresponse()
@@ -51,9 +60,26 @@ class Observer:
         self._responses: dict[str, str] = {}
         self._unrelated: set[str] = set()
 
-    def published(self) -> str | None:
-        """The response on the published port of any worker, to a client outside the cluster."""
-        return next(filter(None, (get(self._outside, each, PUBLISHED_PORT) for each in self._addresses)), None)
+    def wait_published(self, *, other_than: str | None = None) -> tuple[str, float]:
+        """The first new response on the published port of any worker, and its time by `time.monotonic`.
+
+        The client is outside the cluster. Its requests overlap, so that one that hangs does not delay the next.
+        """
+        responses: list[tuple[str, float]] = []
+
+        def request(address: str) -> None:
+            response = get(self._outside, address, PUBLISHED_PORT, timeout_s=PUBLISHED_TIMEOUT_S)
+            if response and response != other_than:
+                responses.append((response, time.monotonic()))
+
+        def look() -> bool:
+            for address in self._addresses:
+                pool.submit(request, address)
+            return bool(responses)
+
+        with ThreadPoolExecutor(max_workers=64) as pool:
+            until(look, timeout_s=TIMEOUT_S, what="a response on the published port")
+        return responses[0]
 
     def serving(self) -> Counter[str]:
         """For each release, the number of tasks that have responded and whose server still runs.
