@@ -80,10 +80,12 @@ def isolated(name: str, engine: Engine) -> Iterator[Lab]:
                 raise IsolationError(f"failed to mask the kernel settings: {error}") from None
         yield lab
     finally:
-        with _uninterrupted():
-            lab.down()
-        if changed := changes(before, settings()):
-            raise IsolationError(f"kernel settings of the machine have changed: {'; '.join(changed)}")
+        try:
+            with _uninterrupted():
+                lab.down()
+        finally:
+            if changed := changes(before, settings()):
+                raise IsolationError(f"kernel settings of the machine have changed: {'; '.join(changed)}")
 
 
 def _check_routes(lab: Lab) -> None:

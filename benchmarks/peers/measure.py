@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.peers import nodes
-from benchmarks.peers.isolation import IsolationError, isolated
+from benchmarks.peers.isolation import isolated
 from benchmarks.peers.kubernetes import Kubernetes
 from benchmarks.peers.nomad import Nomad
 from benchmarks.peers.observer import Observer
@@ -24,7 +24,7 @@ from lab.paths import LabError
 from lab.wait import until
 
 SYSTEMS: dict[str, Callable[[], System]] = {"shoal": Shoal, "swarm": Swarm, "kubernetes": Kubernetes, "nomad": Nomad}
-PAUSE_S = 2.0
+PAUSE_S = 1.0
 """Between a rollout and the next timed step."""
 SETTLE_S = 10.0
 """Between the last change and the measurement of an idle cluster."""
@@ -139,7 +139,7 @@ def run(*, names: Sequence[str], turns: int, idle_s: float, quick: bool) -> None
                 path = results.save(path)
     except KeyboardInterrupt:
         results.failures.append("interrupted")
-    except IsolationError as error:
+    except LabError as error:  # of the lab itself or its isolation
         results.failures.append(str(error))
     path = results.save(path)
     print(f"\n{render(results.samples, list(systems), turns)}\n")

@@ -1,7 +1,8 @@
 """Programs and files on the lab's nodes."""
 
+import threading
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from benchmarks.peers.isolation import PRIVATE_DIRECTORIES
@@ -12,6 +13,8 @@ from lab.paths import NEWEST, LabError, newer_environment
 from lab.wait import until
 
 Argument = str | Path
+_cancelled = threading.Event()
+"""Ends the waits in the other threads of `on_each` after a failure or Ctrl-C."""
 
 
 def run(lab: Lab, node: str, *argv: Argument) -> str:
@@ -40,8 +43,14 @@ def write(lab: Lab, node: str, path: str, text: str) -> str:
 
 def on_each(nodes: Iterable[str], action: Callable[[str], object]) -> None:
     """Run an action for all nodes at the same time."""
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(action, nodes))
+    pool = ThreadPoolExecutor()
+    try:
+        for done in as_completed([pool.submit(action, node) for node in nodes]):
+            done.result()
+    finally:
+        _cancelled.set()
+        pool.shutdown()
+        _cancelled.clear()
 
 
 def wait(condition: Callable[[], object], what: str) -> None:
@@ -50,6 +59,8 @@ def wait(condition: Callable[[], object], what: str) -> None:
 
     def look() -> bool:
         nonlocal last
+        if _cancelled.is_set():
+            raise LabError(f"cancelled while waiting for {what}")
         try:
             return bool(condition())
         except LabError as error:
