@@ -186,7 +186,7 @@ class Kubernetes:
             if other != node:
                 nodes.run(lab, node, "ip", "route", "add", pod_subnet(other), "via", lab.host(other).address)
         ipam = {"type": "host-local", "subnet": pod_subnet(node)}
-        bridge = {"type": "bridge", "isDefaultGateway": True, "ipam": ipam}
+        bridge = {"type": "bridge", "isDefaultGateway": True, "hairpinMode": True, "ipam": ipam}
         network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
         nodes.write(lab, node, f"{HOME}/cni/pods.conflist", json.dumps(network))
         nodes.write(lab, node, f"{HOME}/registries/{REGISTRY}:5000/hosts.toml", f'server = "http://{REGISTRY}:5000"\n')
