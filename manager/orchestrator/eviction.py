@@ -2,7 +2,8 @@
 
 A task's desired state never goes back, so the task stays wanted for as long as it may still be needed:
 
-- On a down node, until its successor has a node. If the node returns first, the successor is removed.
+- On a down node, until its successor has a node; a task without data, until its successor runs. If the node returns
+  first, the successor is removed.
 - With the order `start-first`, until its successor runs.
 - While `shoal.min-available` cannot spare it.
 - With `shoal.volumes=move`, until its volumes are copied. `manager.volumes` then tells it to stop.
@@ -89,15 +90,19 @@ def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[
 def starts_beside(service: Service, old: TaskSpec | None = None) -> bool:
     """Whether a task's successor on another node starts while the task, of the spec `old`, still runs."""
     spec = service.spec
-    if spec.mode.replicated is None or service.schedule is not None or is_pinned(spec.labels):
-        return False
-    if is_exclusive(spec.labels):
+    if not _may_run_twice(service):
         return False
     mounts, before = _data(spec.task_template), _data(old or spec.task_template)
     if spec.update_config is not None and spec.update_config.order == "start-first":
         return shared_mount([mount for mount in mounts if not is_local_volume(mount)], before) is None
     none_to_spare = availability.min_available(spec.labels) >= max(replicas_of(service), 1)
     return none_to_spare and shared_mount(mounts, before) is None
+
+
+def _may_run_twice(service: Service) -> bool:
+    labels = service.spec.labels
+    replicated = service.spec.mode.replicated is not None and service.schedule is None
+    return replicated and not is_pinned(labels) and not is_exclusive(labels)
 
 
 def _data(template: TaskSpec) -> list[Mount]:
@@ -139,9 +144,13 @@ def plan_with_evictions(
 
 def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
     """None: the task is given up."""
-    if any(_has_node(context, each) for each in case.successors) or (case.update and not case.successors):
+    service = context.service
+    has_data = _data(case.task.spec) or _data(service.spec.task_template)
+    beside = case.movable and _may_run_twice(service) and not has_data
+    placed = any(_has_node(context, each) for each in case.successors)
+    if (placed and not beside) or (case.update and not case.successors):
         return None
-    return _keep(context, slot, case, may_create=case.movable, beside=False)
+    return _keep(context, slot, case, may_create=case.movable, beside=beside)
 
 
 def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) -> SlotPlan | None:

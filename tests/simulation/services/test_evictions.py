@@ -140,6 +140,20 @@ def test_a_task_that_was_replaced_stops_when_its_node_returns(swarm: Scenario) -
     assert swarm.nodes() == ["n2"]
 
 
+@pytest.mark.parametrize("away_s", [0.05, 0.2, 0.5, 1, 3])
+def test_a_node_that_returns_while_the_replacement_starts_leaves_no_gap(swarm: Scenario, away_s: float) -> None:
+    swarm.create(spec_of())
+    wanted = []
+    swarm.observe = lambda _: wanted.append(
+        sum(task.desired_state is task.status.state is TaskState.RUNNING for task in swarm.tasks("web"))
+    )
+    swarm.lose_node("n1")
+    swarm.wait(away_s)
+    swarm.return_node("n1")
+    swarm.wait(15)
+    assert min(wanted) == len(swarm.nodes()) == 1
+
+
 def test_a_pinned_task_starts_again_at_once_after_a_power_loss(swarm: Scenario) -> None:
     swarm.create(spec_of(constraint="node.id==n1"))
     swarm.lose_node("n1", power=True)
