@@ -24,16 +24,27 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("action", nargs="?", choices=["on", "off"], help="change the setting, and wait for all nodes")
     parser.add_argument("--port", type=int, default=0, help=f"with on: the UDP port (default {PORT})")
     parser.add_argument("--subnet", default="", help=f"with on: addresses in the tunnel (default {SUBNET})")
+    parser.add_argument("--force", action="store_true", help="with off: also if workers are behind NAT")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_target()
     given = parser.parse(words)
     if (given.port or given.subnet) and given.action != "on":
         raise InvalidArgument("--port and --subnet need the action on")
     with connect(given, changes=given.action is not None) as client:
+        if given.action == "off" and not given.force:
+            _refuse_with_nat(status_of(client))
         if given.action is not None:
             switch(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
         status = status_of(client)
     return output.as_json(status) if given.json else _text(status)
+
+
+def _refuse_with_nat(status: WireGuardStatus) -> None:
+    if behind := [output.printable(each.node) for each in status.nodes if each.behind_nat]:
+        raise Conflict(
+            f"without WireGuard, workers behind NAT lose their overlay networks: {', '.join(behind)}. "
+            "Remove them first, or pass --force"
+        )
 
 
 def status_of(client: Client) -> WireGuardStatus:

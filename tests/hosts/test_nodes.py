@@ -123,14 +123,18 @@ class Site:
         """In a namespace, a reboot only ends process 1. Yields the machines' names in the order of their reboots."""
         order, ended = [], threading.Event()
 
+        first = {name: machine.first for name, machine in self.machines.items()}
+
         def restart():
             while not ended.wait(0.2):
                 for name, machine in self.machines.items():
                     if machine.is_off:
                         order.append(name)
+                        self.laptop.run("sh", "-c", f"ip link delete p{first[name]} || true")  # the relay may keep it
                         machine.power_off()
                         machine.power_on()
                         self._plug(name)
+                        first[name] = machine.first
 
         thread = threading.Thread(target=restart)
         thread.start()
@@ -233,6 +237,7 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
             assert "upgraded 3 of 3" in site.node("upgrade", "--package", str(package))
         assert not versions() & before
         assert "upgraded 0 of 3" in site.node("upgrade", "--package", str(package))
+        assert "is older than" in laptop.shoal("node", "upgrade", "--package", str(old_package), "--yes", status=1)
 
         with site.without_failed_requests(*ADDRESSES):
             assert "WireGuard is on" in laptop.shoal("wireguard", "on")

@@ -104,7 +104,10 @@ class _Addition:
         if any(each.id == info.node_id for each in self._nodes):
             return info.node_id
         state = "" if info.local_node_state == "active" else f" ({info.local_node_state}: {info.error})"
-        raise Conflict(f"{self._host.name} is in another swarm{state}. To take it out, run docker swarm leave there")
+        raise Conflict(
+            f"{self._host.name} is in another swarm, or was removed from this one while it was down{state}. "
+            f"To take it out, run this there: docker -H unix://{SOCKET} swarm leave --force"
+        )
 
     def warnings(self) -> Iterator[str]:
         if self._skew_s > CLOCK_S:
@@ -207,6 +210,9 @@ class _Addition:
 
         swarm.update(self._manager, self._node_id, {SSH: self._host.name, FIREWALL: self.facts.firewall})
         swarm.wait(missing, self._given.timeout)
+        for each in self._others:
+            if each.id != self._node_id and address_of(each) == self._address and not is_healthy(each):
+                output.warn(f"an earlier node had this address. Remove it: shoal node remove {each.id}")
         if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
             output.warn("a swarm with two managers needs both. Add a third one")
 

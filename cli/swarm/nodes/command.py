@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
+from cli import output
 from cli.parser import NODE, Parser
 from cli.swarm.nodes import packages, rolling
 from cli.swarm.nodes.add import add
@@ -65,5 +66,9 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument(f"invalid --name {name!r}: use two or more letters, digits, . _ + and -")
     if getattr(given, "package", None) is not None:
         given.package = packages.checked_file(given.package)
-    text: str = given.run(given)
+    try:
+        text: str = given.run(given)
+    except KeyboardInterrupt:
+        output.warn("interrupted: a node may be left drained or half set up. Run the same command again to finish")
+        raise
     return text

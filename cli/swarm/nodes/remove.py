@@ -28,22 +28,39 @@ def remove(given: argparse.Namespace) -> str:
         host = stack.enter_context(Host(ssh_of(node))) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
-        guarded = swarm.with_firewalls(each for each in state.nodes if each.id != node.id)
+        others = [each for each in state.nodes if each.id != node.id]
+        guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
         if not swarm.confirm(_plan(state, node, guarded), given):
             return "dry run: nothing was changed"
         if is_up:
-            output.note(f"{name}: draining")
-            swarm.update(client, node.id, Availability="drain")
-            swarm.wait(lambda: _not_drained(swarm.read(client), state, node, force=given.force), given.timeout)
+            _drain(client, state, node, given)
         if is_manager(node) or node.spec["Role"] == "manager":
             swarm.update(client, node.id, Role="worker")
             swarm.wait(lambda: _not_demoted(client, node, host), given.timeout)
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id:
             host.daemon.request("POST", "/swarm/leave")
-        if address_of(node) not in ("", *(address_of(each) for each in state.nodes if each.id != node.id)):
-            swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
+        swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
         client.request("DELETE", f"/nodes/{node.id}", force=True)
+        if is_manager(node):
+            output.warn(
+                f"the Raft log on {name} (/var/lib/shoal/raft.db*) still holds the swarm's secrets and root key. "
+                "Delete it before you give the host away: see docs/recovery.md"
+            )
         return f"removed {name}. Its images and volumes are still on the host"
+
+
+def _drain(client: Client, before: State, node: NodeView, given: argparse.Namespace) -> None:
+    """Raises Conflict at the time limit, after giving the node its availability back."""
+    output.note(f"{name_of(node)}: draining")
+    swarm.update(client, node.id, Availability="drain")
+    try:
+        swarm.wait(lambda: _not_drained(swarm.read(client), before, node, force=given.force), given.timeout)
+    except Conflict as error:
+        swarm.update(client, node.id, Availability=(availability := node.spec["Availability"]))
+        advice = "" if given.force else " --force does not wait for services."
+        raise Conflict(
+            f"{error.message}\n{name_of(node)} stays in the swarm, with the availability {availability}.{advice}"
+        ) from None
 
 
 def _check(state: State, node: NodeView, this_node: str, *, force: bool) -> None:
@@ -73,10 +90,12 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
     if node.status.state == "ready":
         moved = state.data_on(node, "move")
         yield f"drain {name}" + f", and move the volumes of {', '.join(moved)}" * bool(moved)
+        yield from (f"  {each}" for each in state.drain_warnings(node))
     if left := _data_left(state, node):
         yield f"leave the data of {', '.join(left)} behind"
     if is_manager(node):
-        yield f"demote {name}"
+        two_left = sum(map(is_manager, state.nodes)) == 3
+        yield f"demote {name}" + "; a swarm with two managers needs both, so add a third one" * two_left
     if guarded:
         yield f"close the swarm's ports for {address_of(node)} on {', '.join(map(name_of, guarded))}"
     yield f"remove {name} from the swarm"

@@ -37,6 +37,7 @@ def reboot(given: argparse.Namespace) -> str:
         stopped = [each.name for each in state.only_on(node) if not drain or each.volumes or each.mode != "replicated"]
         parts = [f"{'drain and ' * drain}reboot {name_of(node)}{' if it needs that' * given.if_required}"]
         parts += [f"{', '.join(stopped)} will be down meanwhile"] * bool(stopped)
+        parts += state.drain_warnings(node) if drain else ()
         parts += ["the swarm cannot be changed meanwhile"] * state.loses_quorum(node)
         if untied := state.untied_data_on(node):
             parts.append(f"{', '.join(untied)} may start on another node with empty volumes (see shoal.volumes)")
@@ -55,7 +56,10 @@ def _roll(
             ssh_of(node)
             state.check_quorum(node)
             if not is_healthy(node) and RESTORE not in labels_of(node):
-                raise Conflict(f"node {name_of(node)} is not ready. Repair it, or name the other nodes")
+                raise Conflict(
+                    f"node {name_of(node)} is not ready. Repair it, name the other nodes, "
+                    f"or remove it: shoal node remove {node.id}"
+                )
         if not swarm.confirm([plan(state, each) for each in nodes], given):
             return "dry run: nothing was changed"
         left, count = [each.id for each in nodes], 0
@@ -96,6 +100,8 @@ class _Turn:
         if version == installed and version.startswith(self._info().shoal_version):
             output.say(f"{self._name}: already has {version}")
             return False
+        if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
+            raise InvalidArgument(f"{version} is older than its {installed}. See docs/installing.md for downgrades")
         output.note(f"{self._name}: installing {version}")
         packages.install(self._host, self._given.package)
         if version == installed:

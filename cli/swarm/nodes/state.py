@@ -14,6 +14,7 @@ from cli.parser import suggestion
 
 SSH: Final = "shoal.ssh"
 FIREWALL: Final = "shoal.ssh.firewall"
+SHORT_ID: Final = 12
 RESTORE: Final = "shoal.ssh.availability"
 """During a reboot: the availability that the node gets back."""
 
@@ -61,10 +62,14 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     services: list[ServiceReport]
     tasks: list[TaskView]
     """Those that run."""
+    start_first: frozenset[str] = frozenset()
+    """The IDs of the services with that update order."""
 
     def node(self, name: str) -> NodeView:
-        """By ID or host name. Raises NotFound or InvalidArgument."""
+        """By ID, host name, or a prefix of an ID. Raises NotFound or InvalidArgument."""
         found = [each for each in self.nodes if name in (each.id, name_of(each))]
+        if not found and len(name) >= SHORT_ID:  # a mistyped host name must not select a node
+            found = [each for each in self.nodes if each.id.startswith(name)]
         if not found:
             raise NotFound(f"node {name} not found{suggestion(name, map(name_of, self.nodes))}")
         if found[1:]:
@@ -98,6 +103,16 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     def only_on(self, node: NodeView) -> list[ServiceReport]:
         """The services that stop serving with the node."""
         return [each for each in self._long_running() if {task.node_id for task in self._of(each)} == {node.id}]
+
+    def drain_warnings(self, node: NodeView) -> Iterator[str]:
+        """For the services without volumes that have all their tasks on the node."""
+        for each in self.only_on(node):
+            if each.mode != "replicated" or each.volumes is not None:
+                continue
+            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._of(each)):
+                yield f"{each.name} will be down unless another node meets its constraints"
+            elif each.id not in self.start_first:
+                yield f"{each.name} will be down while it moves, because its update order is not start-first"
 
     def untied_data_on(self, node: NodeView) -> list[str]:
         """The services with a writable volume on the node whose tasks may start elsewhere without it."""

@@ -11,7 +11,7 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
 from api.types.servicestatus import ServiceReport
-from api.types.swarm_views import NodeView, SwarmView, TaskView
+from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from api.wire import pools
 from cli import output
 from cli.swarm.deploy.retry import retried
@@ -29,7 +29,12 @@ def read(client: Client) -> State:
         nodes=client.get("/nodes", list[NodeView]),
         services=client.get("/swarm/status", list[ServiceReport]),
         tasks=[each for each in tasks if each.status.state == "running"],
+        start_first=frozenset(each.id for each in client.get("/services", list[ServiceView]) if _starts_first(each)),
     )
+
+
+def _starts_first(service: ServiceView) -> bool:
+    return (service.spec.get("UpdateConfig") or {}).get("Order") == "start-first"
 
 
 def update(client: Client, node_id: str, labels: Mapping[str, str] | None = None, **fields: str) -> None:

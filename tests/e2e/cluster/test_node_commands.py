@@ -86,6 +86,13 @@ def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     changes = ("--label-add", "shoal.volumes=move", "--constraint-rm", "node.hostname==w1")
     laptop.run("docker", "service", "update", "-q", *changes, "db")
     assert "drain and" not in node("reboot", "w1", "--dry-run")
-    assert "move the volumes of db" in node("remove", "w1", "--yes")
+    pinned = ("--name=pinned", "--constraint=node.hostname==w1", "--update-monitor=1ms", "busybox", "sleep", "1d")
+    laptop.run("docker", "service", "create", "-q", "--init", *pinned)
+    assert "move the volumes of db" in node("remove", "w1", "--dry-run")
+    given_up = node("remove", "w1", "--yes", "--timeout=1", status=1)
+    assert "pinned will be down unless another node meets its constraints" in given_up
+    assert laptop.run("docker", "node", "inspect", "-f", "{{.Spec.Availability}}", "w1") == "active\n"
+    laptop.run("docker", "service", "rm", "pinned")
+    assert "still holds the swarm's secrets" in node("remove", "w1", "--yes")
     assert (nodes(), read()) == (["m1:Leader"], "kept")
     assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"

@@ -165,6 +165,7 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
         return "".join(lab.run(each, str(WIREGUARD_TOOLS / "wg"), "show", "shoal-wg").stdout for each in ("m1", "w1"))
 
     assert peers().count(f"{behind['Address']}/32") == 2
+    assert "lose their overlay networks: w2" in wireguard(lab, "off", status=1)
     docker(lab, "m1", "node", "rm", "--force", "w2")
     until(lambda: f"{behind['Address']}/32" not in peers(), timeout_s=10, what="the peer to be removed")
 

@@ -83,6 +83,12 @@ def test_a_reboot_drains_only_if_that_helps_and_leaves_volumes_in_use(services, 
     assert state.needs_drain(state.node("w1")) is drained
 
 
+def test_a_drain_names_the_services_that_it_interrupts():
+    state = swarm(node("m1"), node("w1"), web=(["w1"], None), api=(["w1"], None), both=(["m1", "w1"], None))
+    state = msgspec.structs.replace(state, start_first=frozenset({"api"}))
+    assert [each.split()[0] for each in state.drain_warnings(state.node("w1"))] == ["web"]
+
+
 def test_only_what_has_become_worse_stops_the_command():
     before = swarm(node("m1"), node("w1"), node("w2", up=False), web=(["m1", "w1"], None), broken=([], None))
     after = swarm(node("m1"), node("w1", up=False), node("w2", up=False), web=(["m1"], None), broken=([], None))
