@@ -107,7 +107,6 @@ RECORDS = [
 
 
 @pytest.mark.timeout(240)
-@pytest.mark.thorough
 def test_the_records_of_an_engine_may_be_lost(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     before = told(docker)

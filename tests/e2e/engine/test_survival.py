@@ -62,6 +62,17 @@ def test_an_exit_while_the_daemon_is_down_is_not_lost(single: Lab, docker: Docke
     assert docker.ok("wait", "leaver") == "5"
 
 
+def test_the_volumes_of_a_stopped_container_stay_in_use_after_a_restart(single: Lab, docker: Docker) -> None:
+    mounts = ("-v", "named:/named", "-v", "/anonymous")
+    docker.ok("run", "--name", "stopped", *mounts, "busybox", "touch", "/named/a", "/anonymous/b")
+    single.kill("m1")
+    single.start("m1")
+    assert docker.run("volume", "rm", "named").code != 0
+    docker.ok("run", "--rm", "--volumes-from", "stopped", "busybox", "ls", "/named/a", "/anonymous/b")
+    docker.ok("rm", "-v", "stopped")
+    docker.ok("volume", "rm", "named")
+
+
 def test_a_graceful_restart_keeps_containers_too(single: Lab, docker: Docker, counter: str) -> None:
     pid = docker.state(counter)["Pid"]
     single.stop("m1")

@@ -96,6 +96,16 @@ async def test_it_sees_request_and_answer_and_no_password(judge: Oracle, headers
     assert "secret" not in json.dumps(judge.asked)
 
 
+async def test_it_sees_a_chunked_body(judge: Oracle) -> None:
+    reader, writer = await asyncio.open_unix_connection(judge.directory / "api.sock")
+    head = b"POST /containers/create HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
+    writer.write(head + b'Transfer-Encoding: chunked\r\n\r\n5\r\n{"a":\r\n2\r\n1}\r\n0\r\n\r\n')
+    assert b" 201 " in await reader.readline()
+    writer.close()
+    await writer.wait_closed()
+    assert base64.b64decode(judge.asked[0][1]["RequestBody"]) == b'{"a":1}'
+
+
 async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Oracle) -> None:
     login = {"username": "me", "password": "secret"}
     assert (await judge.post("/v1.44/auth", json.dumps(login).encode()))[0] == 201

@@ -26,4 +26,4 @@ def test_the_test_exists_and_runs_by_default(file: str, name: str) -> None:
     (test,) = (each for each in module.body if getattr(each, "name", "") == name)
     marks = [ast.unparse(each) for each in test.decorator_list if "parametrize" not in ast.unparse(each)]
     marks += [text for each in module.body if (text := ast.unparse(each)).startswith("pytestmark")]
-    assert [mark for mark in marks if re.search(r"mark\.(thorough|skip\b|xfail)", mark)] == []
+    assert [mark for mark in marks if re.search(r"mark\.(thorough|skip\b|xfail|skipif.*LONG)", mark)] == []
