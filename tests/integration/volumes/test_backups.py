@@ -22,7 +22,7 @@ from base.clock import NS
 from base.supervise import alongside
 from lab.paths import XFS_TOOLS
 from tests.integration.volumes.copies import described, fill, mounted, node_in, volume
-from worker.volumes import backups
+from worker.volumes import backups, programs
 from worker.volumes.backups import Observer
 from worker.volumes.filesystems import has_reflinks
 
@@ -165,6 +165,18 @@ async def test_a_check_finds_a_damaged_repository(node, location):
     with pytest.raises(Upstream, match="restic restore failed"):
         await node.backups.run(check)
     assert node.copies.ids() == []
+
+
+async def test_a_restore_fails_if_an_old_restic_ignores_an_error(node, location, monkeypatch):
+    async def output(argv, *arguments, **options):
+        code, data, errors = await real(argv, *arguments, **options)
+        return code, data, errors + "ignoring error for /data/file: input/output error" * ("restore" in argv)
+
+    await volume(node)
+    made, real = await node.backups.run(order(location)), programs.output
+    monkeypatch.setattr(programs, "output", output)
+    with pytest.raises(Upstream, match="restic restore failed: ignoring error"):
+        await restore(node, location, made.snapshot)
 
 
 async def test_a_snapshot_that_differs_from_the_checked_copy_is_not_restored(node, location):
