@@ -58,8 +58,8 @@ def as_seen(node: Node | None) -> object:
     return node.wireguard, report_of(node).public_key, _is_behind_nat(node), outer_address(node), _roles(node)
 
 
-def _roles(node: Node) -> tuple[bool, bool]:
-    return _is_ready(node), node.manager_status is not None
+def _roles(node: Node) -> tuple[bool, int | None]:
+    return _is_ready(node), node.away_until if node.manager_status is not None else None
 
 
 def _is_ready(node: Node) -> bool:
@@ -77,8 +77,9 @@ def _members(view: View) -> list[Node]:
 
 
 def _relay(members: Sequence[Node]) -> Node | None:
+    """A manager that announces its stop hands over while it still forwards, and does not take over on its return."""
     managers = [each for each in members if each.manager_status is not None]
-    return min(managers, key=lambda each: (not _is_ready(each), each.id), default=None)
+    return min(managers, key=lambda each: (not _is_ready(each), each.away_until, each.id), default=None)
 
 
 def _needs_relay(one: Node, other: Node) -> bool:

@@ -12,6 +12,7 @@ from api.types.objects import ManagerStatus, Node, NodeDescription, NodeState
 from api.types.swarm import Driver
 from api.types.wireguard import Phase, WireGuardChange, WireGuardPeer, WireGuardPlan, WireGuardReport
 from manager.controlapi.featurelevel import check_joiner
+from manager.dispatcher import absences
 from manager.spec.peers import address_of
 from manager.spec.underlay import underlay
 from manager.store.transitions import Component
@@ -136,3 +137,16 @@ def test_a_node_cannot_write_into_the_configuration_of_another():
     ]
     text = settings(WireGuardPlan(peers=peers), key("own"), behind_nat=False)
     assert [line for line in text.splitlines() if "Allowed" in line] == ["AllowedIPs = 198.18.0.4/32"]
+
+
+async def test_a_relay_hands_over_before_its_reboot():
+    swarm = Swarm()
+    addresses = {"m1": "10.0.0.1", "m2": "10.0.0.2", "n1": "5.5.5.5", "n2": "5.5.5.5"}
+    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    await swarm.report(*addresses)
+    before = swarm.node("m1")
+    await fill(swarm.store, leaving := absences.announced(before, 300, 10**18))
+    assert plans.as_seen(before) != plans.as_seen(leaving)
+    assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
+    await fill(swarm.store, absences.announced(swarm.node("m1"), 0, 10**18))
+    assert swarm.routes("n1")["n2"] == "m2"
