@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from api.errors import Conflict, Internal, InvalidArgument, Upstream
+from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
 from api.types.volumepeers import RestoreOrder
 from api.wire.volumenames import bind_name
@@ -95,6 +96,7 @@ async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(no
     assert described(source) == expected
     assert node.local.store.find("data").labels == {"team": "shop"}
     assert not (node.local.store.data(old) / "acl").exists()
+    assert node.local.store.find(old).labels[OLD_COPY_LABEL] == "data", "it keeps the old data from a prune"
     with pytest.raises(Upstream, match="wrong password"):
         await node.backups.run(order(location, b"RESTIC_PASSWORD=other"))
     plain_restic(location, "check")

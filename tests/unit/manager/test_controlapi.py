@@ -328,11 +328,12 @@ async def test_the_last_manager_stays_one_and_so_does_a_quorum() -> None:
     demoted = NodeSpec(role="worker", availability="active")
     with pytest.raises(errors.InvalidArgument, match="demote the last manager"):
         await writes.update_node(ops.UpdateNode(ref="m1", spec=demoted, version=1))
-    other = make.node("m2", role="manager", manager_status=ManagerStatus(raft_id=2, addr="b"))
-    await store.update(Component.MANAGER, lambda batch: batch.put(other))
     members.safe = False
-    with pytest.raises(errors.InvalidArgument, match="loss of quorum"):
-        await writes.update_node(ops.UpdateNode(ref="m1", spec=demoted, version=1))
+    for number in (2, 3):
+        other = make.node(f"m{number}", role="manager", manager_status=ManagerStatus(raft_id=number, addr="b"))
+        await store.update(Component.MANAGER, lambda batch, other=other: batch.put(other))
+        with pytest.raises(errors.InvalidArgument, match="loss of quorum"):
+            await writes.update_node(ops.UpdateNode(ref="m1", spec=demoted, version=1))
 
 
 @pytest.mark.promise("nodes.remove.b2", "nodes.remove.b4")

@@ -246,6 +246,18 @@ async def test_a_newer_session_ends_the_older_one(bench: Bench) -> None:
         await bench.dispatcher.heartbeat(HeartbeatRequest(session_id=new_id), bench.peer("n1"))
 
 
+async def test_a_lease_needs_a_confirmed_quorum(bench: Bench) -> None:
+    async def no_quorum() -> None:
+        raise errors.Unavailable("no quorum")
+
+    bench.dispatcher._confirm_quorum = no_quorum
+    async with bench.session("n1") as stream:
+        request = HeartbeatRequest(session_id=(await first(stream)).session_id)
+        assert not (await bench.dispatcher.heartbeat(request, bench.peer("n1"))).lease
+        with pytest.raises(errors.Unavailable, match="no quorum"):
+            await bench.dispatcher.heartbeat(replace(request, lease=True), bench.peer("n1"))
+
+
 async def test_assignments_are_complete_first_then_gap_free(bench: Bench) -> None:
     task = await bench.assigned("t1", "n1")
     await bench.assigned("t2", "n2")
