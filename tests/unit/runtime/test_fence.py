@@ -7,7 +7,10 @@ import time
 
 import pytest
 
-from worker.engine.runtime.fence import Fence
+from api.types.lease import FENCED_AFTER_NS, STOP_GRACE_S
+from base.clock import NS
+from worker.engine.runtime.fence import POLL_SECONDS, Fence
+from worker.exec.lease import Lease
 
 
 @pytest.fixture
@@ -49,3 +52,10 @@ def test_a_valid_lease_sends_no_signal(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "kill", lambda *arguments: sent.append(arguments))
     (watching := fence(tmp_path, 100, grace_s=0)).check(os.getpid())
     assert (sent, watching.tripped) == ([], False)
+
+
+async def test_a_task_is_killed_before_the_managers_count_it_as_fenced(tmp_path):
+    """A node counts as down one period after its last heartbeat, at the earliest."""
+    Lease(tmp_path / "lease").renew(sent_s=1000, period_s=5)
+    killed_s = float((tmp_path / "lease").read_text()) + STOP_GRACE_S + POLL_SECONDS
+    assert killed_s < 1000 + 5 + FENCED_AFTER_NS / NS
