@@ -32,8 +32,8 @@ socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(header + frame, (sys.arg
 
 @pytest.fixture(scope="module")
 def lab():
-    with running(f"{RUN}-wg", managers=1, workers=2, behind_nat=["w2"], timeout_s=300) as made:
-        swarm.form(made, members=["m1", "w1"], timeout_s=300)
+    with running(f"{RUN}-wg", managers=1, workers=2, behind_nat=["w2"]) as made:
+        swarm.form(made, members=["m1", "w1"])
         docker(made, "m1", "network", "create", "-d", "overlay", "--attachable", "net")
         create = ("service", "create", "-q", "--init", "--network=net", "--update-monitor=1ms")
         docker(

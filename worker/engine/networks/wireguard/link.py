@@ -24,6 +24,8 @@ OVERHEAD_BYTES: Final = 80
 """WireGuard's own default, which also fits IPv6."""
 MTU_MAX: Final = 1420
 WG_S: Final = 20.0
+STDIN: Final = "/proc/self/fd/0"
+"""A minimal /dev has no /dev/stdin."""
 _IP_MTU: Final = 14
 
 

@@ -153,7 +153,7 @@ class WireGuard:
             return "\n".join(sorted("".join(found).split()))
 
         if self._written.get("peers") != (settings, listed()):
-            link.wg("syncconf", LINK, "/dev/stdin", text=settings)
+            link.wg("syncconf", LINK, link.STDIN, text=settings)
             self._written["peers"] = settings, listed()
 
     async def _listed_rules(self) -> str:
