@@ -41,12 +41,16 @@ from manager.cluster.bootstrap import init_cluster
 from manager.events import Emit
 from manager.manager import Manager
 from manager.recovery import force_new_cluster
+from manager.wireguard import plans as wireguard
 from worker.agent.agent import Agent
 from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import REBOOT_AWAY_S, RESTART_AWAY_S
 from worker.exec.controller import TaskEngine
 
 log = logging.getLogger(__name__)
+
+RELAY_HANDOVER_S = 2.0
+"""For all nodes to hear of the next WireGuard relay at once, before this manager's sessions and forwarding end."""
 
 LOCKED = (
     'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.'
@@ -149,7 +153,11 @@ class Membership:
 
     async def announce_stop(self, *, host_ends: bool) -> None:
         if self._member is not None:
+            manager = self._member.manager
+            relays = manager is not None and wireguard.is_relay(manager.store.view(), self._member.identity.node_id)
             await self._member.agent.announce_stop(REBOOT_AWAY_S if host_ends else RESTART_AWAY_S)
+            if relays:
+                await asyncio.sleep(RELAY_HANDOVER_S)
 
     async def close(self) -> None:
         """Stop taking part; the membership stays."""

@@ -82,6 +82,12 @@ def _relay(members: Sequence[Node]) -> Node | None:
     return min(managers, key=lambda each: (not _is_ready(each), each.away_until, each.id), default=None)
 
 
+def is_relay(view: View, node_id: str) -> bool:
+    """False while no node is behind NAT."""
+    members = _members(view)
+    return any(map(_is_behind_nat, members)) and (relay := _relay(members)) is not None and relay.id == node_id
+
+
 def _needs_relay(one: Node, other: Node) -> bool:
     """A node behind NAT reaches the managers and public addresses. The result is the same for both nodes."""
     if one.manager_status is not None or other.manager_status is not None:

@@ -1,0 +1,37 @@
+"""Traffic of a worker behind NAT while the manager that relays it reboots."""
+
+import json
+
+import pytest
+
+from lab import swarm
+from lab.lab import running
+from tests.e2e.client import Today
+from tests.e2e.conftest import RUN
+from tests.e2e.network_load import Load
+from tests.support.laptop import SHOAL
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
+    with running(f"{RUN}-relay", managers=3, workers=2, behind_nat=["w2"]) as lab:
+        swarm.form(lab)
+        for host in lab.state().hosts:
+            lab.provide_wireguard(host)
+        lab.run("m1", SHOAL, "wireguard", "on", timeout_s=300).check_returncode()
+        create = ("service", "create", "--init", "--name=web", "-p8080:80", "--constraint=node.hostname==w2")
+        Today(lab.socket("m1")).ok(*create, "busybox", "sh", "-c", "touch /etc/index.html; exec httpd -f -h /etc")
+        failed, led = [], set()
+        while len(led) < 2:
+            relay = json.loads(lab.run("m1", SHOAL, "wireguard", "--json").stdout)["Relay"]
+            leads = any(row["Hostname"] == relay for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
+            load = Load(lab, "registry", (lab.host("w1").address, 8080), rate=20)
+            lab.shut_down(relay)
+            lab.start(relay)
+            swarm.wait_ready(lab, 5)
+            result = load.result()
+            assert result["good"]
+            failed += [(leads, each) for each in result["bad"]]
+            led.add(leads)
+        assert not failed, failed
