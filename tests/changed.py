@@ -46,7 +46,9 @@ RULES = {
         "*/test_readme.py */test_pythons.py */test_install.py */test_provisioning.py hosts/*"
     ),
     "cli/swarm/nodes/* api/client/ssh.py": "hosts/test_nodes.py",
-    "*/wireguard/*": "kernel/test_wireguard.py hosts/test_nodes.py site/test_site.py e2e/networking/test_wireguard_relay.py",
+    "*/wireguard/*": (
+        "kernel/test_wireguard.py hosts/test_nodes.py site/test_site.py e2e/networking/test_wireguard_relay.py"
+    ),
     "lab/* script/lab": "e2e/test_lab_command.py",
     "compose-test/*": "e2e/test_compose.py hosts/test_vagrant.py",
 }
