@@ -107,3 +107,30 @@ def test_a_port_of_the_host_answers_on_its_address_alone(api: Api) -> None:
     why = "no address here for 'eth7'"
     until(lambda: why in json.dumps(api.ok("GET", "/tasks")), timeout_s=WAIT_S, what="the reason")
     api.ok("DELETE", "/services/no")
+
+
+RETRY = """
+import socket, sys
+print(flush=True)
+while True:
+    try:
+        with socket.create_connection((sys.argv[1], int(sys.argv[2])), 20) as link:
+            link.sendall(b"GET /where HTTP/1.0\\r\\n\\r\\n")
+            if link.recv(4) == b"HTTP":
+                break
+    except ConnectionError:
+        pass
+"""
+
+
+@pytest.mark.parametrize(("mode", "port"), [("ingress", 8190), ("host", 8191)])
+def test_a_client_that_connects_while_a_port_is_published_does_not_hang(api: Api, mode: str, port: int) -> None:
+    command = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", RETRY, ONE, str(port)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
+        try:
+            client.stdout.readline()
+            web(api, f"early-{mode}", port, mode)
+            assert client.wait(2 * WAIT_S) == 0
+        finally:
+            client.kill()
+    api.ok("DELETE", f"/services/early-{mode}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 
 import pytest
@@ -103,4 +104,19 @@ def test_ephemeral_ports(ports: HostPorts) -> None:
     assert all(port in EPHEMERAL for port in got)
     ports.give_back("udp", "127.0.0.1", got[-1])
     assert ports.take(wish) > got[-1]
+    ports.close()
+
+
+async def test_connections_are_reset_until_a_proxy_gets_the_socket(ports: HostPorts) -> None:
+    port = ports.take(PortRequest("tcp", 80, "127.0.0.1", range(0)))
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    ports.reset_connections("127.0.0.1", port)
+    with pytest.raises(ConnectionResetError):
+        await asyncio.wait_for(reader.read(), 10)
+    writer.close()
+
+    listener = ports.lend("tcp", "127.0.0.1", port)
+    _, writer = await asyncio.open_connection("127.0.0.1", port)
+    listener.accept()[0].close()
+    writer.close()
     ports.close()

@@ -253,6 +253,8 @@ class Ingress:
         for protocol, address, port in wanted - self._held:
             if self._ports.hold_again(protocol, address, port, absent=address not in (ANY, ANY6)):
                 self._held.add((protocol, address, port))
+                if protocol == "tcp" and number((address, port)) not in self._plan.proxied.values:
+                    self._ports.reset_connections(address, port)
             else:
                 log.warning("published port is also used by another program port=%d/%s", port, protocol)
 
@@ -292,7 +294,7 @@ class Ingress:
     ) -> int:
         """Send the proxy its ports, except those that another program uses. Returns the number of changed ports. Raises
         Internal, OSError."""
-        held = {each: self._ports.socket_of("tcp", *listen_address(each)) for each in wanted}
+        held = {each: self._ports.lend("tcp", *listen_address(each)) for each in wanted}
         listeners = {each: listener for each, listener in held.items() if listener is not None}
         self._proxied = {}
         if not wanted:

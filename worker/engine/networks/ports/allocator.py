@@ -1,17 +1,20 @@
 """Reserves ports of the host. A bound socket for each published port keeps other programs from using the port.
 
 Invariant: a port is either free, or in `_held` with an open socket. TCP sockets also listen: only a listening socket
-keeps programs with SO_REUSEADDR from binding, and a listening socket can be bound despite sockets in TIME_WAIT. These
-sockets accept nothing: nftables redirects new connections before, or a proxy accepts them.
+keeps programs with SO_REUSEADDR from binding, and a listening socket can be bound despite sockets in TIME_WAIT. nftables
+redirects new connections before they reach these sockets, or a proxy accepts them. A connection that arrives before the
+rule exists is reset, because its client would otherwise wait forever.
 """
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import ipaddress
 import os
 import re
 import socket
+import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
@@ -27,6 +30,8 @@ _SCTP = 132
 
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
 """IP_FREEBIND and IPV6_FREEBIND."""
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
+"""A value of SO_LINGER."""
 
 
 class PortInUse(Internal):
@@ -153,6 +158,7 @@ class HostPorts:
     def __init__(self) -> None:
         self._held: dict[tuple[str, int], dict[str, socket.socket]] = {}
         """(protocol, port) to the sockets by host address."""
+        self._resetting: dict[socket.socket, asyncio.AbstractEventLoop] = {}
         self._last: dict[str, int] = {}
         """By protocol, the last port that was chosen here: the next one is higher, as with dockerd."""
         self.release: Callable[[int], None] = lambda port: None
@@ -215,6 +221,36 @@ class HostPorts:
         """The socket that reserves a port. The caller must not close it."""
         return self._held.get((protocol, port), {}).get(host_ip)
 
+    def lend(self, protocol: str, host_ip: str, port: int) -> socket.socket | None:
+        """As `socket_of`, for a proxy that accepts the connections from now on."""
+        held = self.socket_of(protocol, host_ip, port)
+        if held is not None:
+            self._stop_resetting(held)
+        return held
+
+    def reset_connections(self, host_ip: str, port: int) -> None:
+        """Reset the connections that reach the socket of a TCP port that no proxy serves, also those that wait."""
+        held = self.socket_of("tcp", host_ip, port)
+        if held is not None:
+            held.setblocking(False)
+            self._resetting[held] = loop = asyncio.get_running_loop()
+            loop.add_reader(held.fileno(), self._reset_next, held)
+
+    def _reset_next(self, held: socket.socket) -> None:
+        try:
+            connection, _ = held.accept()
+        except (BlockingIOError, ConnectionError):
+            return
+        except OSError:  # no file descriptor is left: the loop would call this without a pause
+            self._stop_resetting(held)
+            return
+        with connection:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+
+    def _stop_resetting(self, held: socket.socket) -> None:
+        if (loop := self._resetting.pop(held, None)) is not None:
+            loop.remove_reader(held.fileno())
+
     def _hold(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> None:
         if protocol == "tcp":
             self.release(port)
@@ -255,6 +291,7 @@ class HostPorts:
         sockets = self._held.get((protocol, port), {})
         held = sockets.pop(host_ip, None)
         if held is not None:
+            self._stop_resetting(held)
             held.close()
         if not sockets:
             self._held.pop((protocol, port), None)
@@ -263,5 +300,6 @@ class HostPorts:
         """Let all go; the rules stay, running containers remain reachable."""
         for sockets in self._held.values():
             for held in sockets.values():
+                self._stop_resetting(held)
                 held.close()
         self._held.clear()

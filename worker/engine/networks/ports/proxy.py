@@ -154,7 +154,7 @@ class PortProxy:
         async with self._talking:
             wanted, listeners = dict(self._wanted), {}
             for known in wanted:
-                if (listener := self._ports.socket_of(*held(known))) is not None:
+                if (listener := self._ports.lend(*held(known))) is not None:
                     listeners[known] = listener
             try:
                 if listeners:

@@ -184,6 +184,9 @@ class SandboxKernel:
     async def publish(self, published: Sequence[PublishedPort]) -> None:
         """Lead ports to containers. The ports must be among the `wanted` ports of `HostRules` already."""
         await self.rules.publish([port for port in published if port.by_rule])
+        for port in published:
+            if port.protocol == "tcp" and ":" not in port.host_ip:
+                self.ports.reset_connections(port.host_ip, port.host_port)
         self.port_proxy.carry(published)
         await self._forget_flows(published)
         faultpoint.reach("ports.published")
