@@ -1,6 +1,6 @@
 """Names the tests that failed, so that script/test can run them once more: `-p tests.failures`, with
 SHOAL_TEST_FAILURES=FILE. The file has one node id a line. SHOAL_TEST_COUNTS=FILE appends the numbers of passed,
-failed and skipped tests to that file."""
+failed and skipped tests to that file. A failed test is also named at once, because a stage may take an hour."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 def pytest_configure(config: pytest.Config) -> None:
     file = os.environ.get("SHOAL_TEST_FAILURES")
     if file and not hasattr(config, "workerinput"):  # workers of pytest-xdist report to the process that began them
-        config.pluginmanager.register(Failures(Path(file)))
+        config.pluginmanager.register(Failures(Path(file), config))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
@@ -32,8 +32,9 @@ class Failures:
     """Writes the file only after a session in which every test ran: a second try of the failed tests says nothing
     about tests that had no first."""
 
-    def __init__(self, file: Path) -> None:
+    def __init__(self, file: Path, config: pytest.Config) -> None:
         self._file = file
+        self._config = config
         self._reported: set[str] = set()
         self._failed: dict[str, None] = {}
         self._unreadable = False
@@ -46,6 +47,7 @@ class Failures:
         self._reported.add(report.nodeid)
         if report.failed:
             self._failed[report.nodeid] = None
+            self._config.get_terminal_writer().write(f"\nfailed in {report.when}: {report.nodeid}\n", flush=True)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if not self._unreadable and len(self._reported) == session.testscollected:

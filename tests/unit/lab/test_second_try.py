@@ -133,6 +133,7 @@ def test_what_passes_at_the_second_try_is_flaky_and_the_run_is_green(tree: Path)
     add(tree, "e2e/test_nothing_left.py", PASSES + TEARS_DOWN_ONCE)
     code, said, summary = run(tree, "--only", "e2e")
     assert code == 0, said
+    assert "\nfailed in teardown: tests/e2e/test_nothing_left.py::test_is_torn_down_at_the_second_try\n" in said
     assert summary[0] == "e2e: ok"
     assert sorted(summary[1:-1]) == [
         "flaky: tests/e2e/test_nothing_left.py::test_is_torn_down_at_the_second_try",

@@ -1,7 +1,7 @@
 """Reserves ports of the host. A bound socket for each published port keeps other programs from using the port.
 
 Invariant: a port is either free, or in `_held` with an open socket. TCP sockets also listen: only a listening socket
-keeps programs with SO_REUSEADDR from binding, and a listening socket can be bound despite sockets in TIME_WAIT. nftables
+keeps programs with SO_REUSEADDR from binding, and a listening socket can be bound despite sockets in TIME_WAIT. A rule
 redirects new connections before they reach these sockets, or a proxy accepts them. A connection that arrives before the
 rule exists is reset, because its client would otherwise wait forever.
 """
