@@ -1,4 +1,4 @@
-"""Single requests beside dockerd 26, without the docker CLI, and the least that a container can cost (`floor.py`).
+"""Single requests beside dockerd 28, without the docker CLI, and the least that a container can cost (`floor.py`).
 
 Both engines take turns. Rates are measured on one connection and on sixteen. For names that end in `_old`, shoald
 converts its responses to API 1.24.

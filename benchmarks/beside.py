@@ -2,6 +2,7 @@
 results."""
 
 import os
+import statistics
 import subprocess
 import time
 from collections.abc import Callable, Mapping
@@ -11,11 +12,12 @@ from lab.lab import Lab
 from lab.paths import base_environment, newer
 from lab.state import Engine
 
-RIVAL: Engine = "dockerd-26"
+RIVAL: Engine = "dockerd-28"
 ENGINES: tuple[Engine, ...] = ("shoald", RIVAL)
 
 Labs = dict[Engine, Lab]
 Metrics = Mapping[Engine, float]
+Times = dict[str, dict[Engine, float]]
 Aims = Mapping[str, tuple[float, str]]
 """Wanted ratios of shoald to dockerd, `at most` or `at least`."""
 
@@ -56,11 +58,22 @@ def _timed(
     return took
 
 
-def report(metrics: Mapping[str, Metrics], aims: Aims, rival: Engine = RIVAL) -> dict[str, dict[str, object]]:
+def interleaved(labs: Labs, turns: int, measure: Callable[[Lab], dict[str, float]]) -> Times:
+    """Medians of the values that `measure` returns. The engines take turns, and the first turn is not counted."""
+    found: dict[str, dict[Engine, list[float]]] = {}
+    for turn in range(turns + 1):
+        for engine, lab in labs.items():
+            for name, seconds in measure(lab).items():
+                if turn:
+                    found.setdefault(name, {each: [] for each in labs})[engine].append(seconds)
+    return {name: {each: statistics.median(some) for each, some in row.items()} for name, row in found.items()}
+
+
+def report(metrics: Mapping[str, Metrics], aims: Aims) -> dict[str, dict[str, object]]:
     """Both figures of each measurement, their ratio, the aim, and whether the ratio meets the aim."""
     found: dict[str, dict[str, object]] = {}
     for name, row in metrics.items():
-        ratio = row["shoald"] / row[rival]
+        ratio = row["shoald"] / row[RIVAL]
         found[name] = {**{engine: round(value, 3) for engine, value in row.items()}, "ratio": round(ratio, 3)}
         if name in aims:
             aim, sense = aims[name]
@@ -68,9 +81,9 @@ def report(metrics: Mapping[str, Metrics], aims: Aims, rival: Engine = RIVAL) ->
     return found
 
 
-def show(rows: Mapping[str, Mapping[str, object]], rival: Engine = RIVAL) -> None:
+def show(rows: Mapping[str, Mapping[str, object]]) -> None:
     """Print the table of a report."""
-    print(f"{'':<18}{'shoald':>12}{rival:>12}{'ratio':>8}   aim")
+    print(f"{'':<18}{'shoald':>12}{RIVAL:>12}{'ratio':>8}   aim")
     for name, row in rows.items():
         met = {True: "met", False: "NOT MET"}[bool(row["met"])] if "met" in row else ""
-        print(f"{name:<18}{row['shoald']:>12}{row[rival]:>12}{row['ratio']:>8}   {row.get('aim', '')} {met}")
+        print(f"{name:<18}{row['shoald']:>12}{row[RIVAL]:>12}{row['ratio']:>8}   {row.get('aim', '')} {met}")

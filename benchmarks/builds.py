@@ -1,4 +1,4 @@
-"""Builds by buildx beside dockerd 26: ten steps cold and cached, large contexts, stages side by side.
+"""Builds by buildx beside dockerd 28: ten steps cold and cached, large contexts, stages side by side.
 
 Both engines run in lab hosts of the same kind and take turns within each measurement. Times are medians, taken by the
 client. `ratio` is shoald's time divided by dockerd's.
@@ -10,8 +10,8 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, Labs, buildx, report, show
-from benchmarks.images import contexts, interleaved
+from benchmarks.beside import ENGINES, Labs, buildx, interleaved, report, show
+from benchmarks.images import contexts
 from benchmarks.results import keep
 from lab.dockerd import load
 from lab.image import archive, build

@@ -13,7 +13,6 @@ import contextlib
 import json
 import os
 import random
-import shutil
 import statistics
 import subprocess
 import sys
@@ -36,7 +35,7 @@ from api.types.objects import Service
 from api.types.swarm import ReplicatedService, ServiceMode, ServiceSpec, SwarmSpec
 from base.clock import SystemClock
 from base.ids import swarm_id
-from benchmarks.results import keep
+from benchmarks.results import keep, medians
 from ca.client import join
 from ca.identity import IdentityStore
 from ca.tls import channel
@@ -241,23 +240,25 @@ def idle_percent(pids: list[int], seconds: float) -> list[float]:
     return [round((processor_s(pid) - was) / seconds * 100, 2) for pid, was in zip(pids, before, strict=True)]
 
 
-def run(*, seconds: float, idle_s: float) -> None:
-    """Measure, print, keep."""
-    directory = Path(tempfile.mkdtemp(prefix="shoal-commits-", dir="/var/tmp"))
-    metrics: dict[str, Any] = {"payload_bytes": len(PAYLOAD), "seconds": seconds}
-    try:
+def one_turn(seconds: float, idle_s: float) -> dict[str, dict[str, float]]:
+    with tempfile.TemporaryDirectory(prefix="shoal-commits-", dir="/var/tmp") as place:
+        directory = Path(place)
         with managers(directory) as pids:
-            metrics["idle_percent_of_a_core"] = {"shoal": idle_percent(pids, idle_s)}
-            metrics |= asyncio.run(of_managers(directory, seconds, pids))
+            idle = {"shoal": statistics.mean(idle_percent(pids, idle_s))}
+            metrics = asyncio.run(of_managers(directory, seconds, pids))
         with etcd(directory) as pids:
             time.sleep(3)
-            metrics["idle_percent_of_a_core"]["etcd"] = idle_percent(pids, idle_s)
+            idle["etcd"] = statistics.mean(idle_percent(pids, idle_s))
             metrics |= asyncio.run(of_etcd(seconds, pids))
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
-    for name, value in metrics.items():
-        print(f"{name:<24} {json.dumps(value)}")
-    print(f"kept in {keep('commits', metrics)}")
+    return metrics | {"idle_percent_of_a_core": idle}
+
+
+def run(*, seconds: float, idle_s: float, turns: int) -> None:
+    """Measure, print the medians, and keep all figures."""
+    samples = [one_turn(seconds, idle_s) for _ in range(turns)]
+    for name in samples[0]:
+        print(f"{name:<24} {json.dumps(medians([turn[name] for turn in samples]))}")
+    print(f"kept in {keep('commits', {'payload_bytes': len(PAYLOAD), 'seconds': seconds, 'turns': samples})}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The single-host engine beside dockerd 26: exec, containers, logs, copies, memory and restart.
+"""The single-host engine beside dockerd 28: exec, containers, logs, copies, memory and restart.
 
 Containers are started one by one and eight at a time. Requests use API 1.44; a name that ends in `_old` is the same
 measurement at API 1.24, for which shoald converts its responses. Both engines run in lab hosts of the same kind, with
@@ -11,7 +11,6 @@ import io
 import json
 import os
 import shutil
-import statistics
 import tarfile
 import tempfile
 import time
@@ -19,7 +18,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, Labs, docker, report, show
+from benchmarks.beside import ENGINES, Labs, docker, interleaved, report, show
 from benchmarks.results import keep
 from lab import cgroups
 from lab.dockerd import load
@@ -103,7 +102,8 @@ def run(*, quick: bool) -> None:
             "sequence_per_s": turns(labs, 3, lambda lab: cycles(lab, 20 // scale, 1)),
             "eight_per_s": turns(labs, 3, lambda lab: cycles(lab, 64 // scale, 8)),
         }
-        metrics |= logs(labs, lines=1_000_000 // scale) | copies(labs, 200 * MIB // scale)
+        metrics |= interleaved(labs, 3, lambda lab: logs(lab, lines=1_000_000 // scale))
+        metrics |= copies(labs, 200 * MIB // scale)
         metrics |= small_files(labs)
         metrics |= with_containers(labs)
     rows = report(metrics, AIMS)
@@ -118,13 +118,7 @@ def once(lab: Lab, version: str = "") -> float:
 
 def turns(labs: Labs, count: int, measure: Callable[[Lab], float]) -> Metrics:
     """Medians; the engines take turns, and the first turn is not counted."""
-    found: dict[Engine, list[float]] = {engine: [] for engine in labs}
-    for turn in range(count + 1):
-        for engine, lab in labs.items():
-            value = measure(lab)
-            if turn:
-                found[engine].append(value)
-    return {engine: statistics.median(values) for engine, values in found.items()}
+    return interleaved(labs, count, lambda lab: {"": measure(lab)})[""]
 
 
 def exec_time(labs: Labs, count: int) -> Metrics:
@@ -152,25 +146,20 @@ def cycles(lab: Lab, count: int, at_once: int) -> float:
     return count // at_once * at_once / (time.perf_counter() - began)
 
 
-def logs(labs: Labs, lines: int) -> dict[str, Metrics]:
+def logs(lab: Lab, lines: int) -> dict[str, float]:
     """Seconds to write lines of 100 bytes (until the container has ended), and to read them back."""
-    command = ["sh", "-c", f"yes {'x' * 99} | head -n {lines}"]
-    written: Metrics = {}
-    read: Metrics = {}
-    for engine, lab in labs.items():
-        with Client(lab) as client:
-            client.create("writer", *command)
-            began = time.perf_counter()
-            client("POST", "/containers/writer/start")
-            client("POST", "/containers/writer/wait")
-            written[engine] = time.perf_counter() - began
-            began = time.perf_counter()
-            size = len(client("GET", "/containers/writer/logs?stdout=1"))
-            read[engine] = time.perf_counter() - began
-            if size != lines * 108:
-                raise RuntimeError(f"{engine}: {size} bytes of logs, not {lines * 108}")
-            client("DELETE", "/containers/writer")
-    return {"log_write_s": written, "log_read_s": read}
+    with Client(lab) as client:
+        client.create("writer", "sh", "-c", f"yes {'x' * 99} | head -n {lines}")
+        began = time.perf_counter()
+        client("POST", "/containers/writer/start")
+        client("POST", "/containers/writer/wait")
+        written = time.perf_counter()
+        size = len(client("GET", "/containers/writer/logs?stdout=1"))
+        read = time.perf_counter()
+        if size != lines * 108:
+            raise RuntimeError(f"{lab.name}: {size} bytes of logs, not {lines * 108}")
+        client("DELETE", "/containers/writer")
+    return {"log_write_s": written - began, "log_read_s": read - written}
 
 
 def copies(labs: Labs, size: int) -> dict[str, Metrics]:
@@ -225,7 +214,7 @@ def with_containers(labs: Labs) -> dict[str, Metrics]:
         with Client(lab) as client:
             for number in range(MANY):
                 client.create(f"many{number}", "sleep", "1d")
-    pings = {engine: first_ping(lab) for engine, lab in labs.items()}
+    pings = turns(labs, 3, first_ping)
     memory: Metrics = {}
     for engine, lab in labs.items():
         with Client(lab) as client:

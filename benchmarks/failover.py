@@ -1,4 +1,4 @@
-"""How long a swarm of three managers accepts no writes after its leader was killed, on shoald and on dockerd 20.10.
+"""How long a swarm of three managers accepts no writes after its leader was killed, on shoald and on dockerd 28.
 
 The time runs from the SIGKILL of the leader's engine to the first acknowledged write through another manager. A write
 updates the swarm's spec at the version that was just read. The benchmark repeats the write on both remaining managers.

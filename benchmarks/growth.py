@@ -1,7 +1,7 @@
 """Whether the next task or service costs more when there are already many, beside dockerd 28.
 
 Each part fills a swarm to one, three and ten times a usual size, and measures a sample of items at each size. CPU time
-is that of everything on a host except the containers' own processes. The engines run one after the other, because
+is that of everything on a host except the containers' own processes. The engines take turns on new swarms, because
 hundreds of idle containers of one would slow down the other.
 
 The kernel may lack IPVS, which dockerd's routing mesh and virtual IPs need. So dockerd's published ports are not
@@ -20,7 +20,7 @@ from typing import Any
 from urllib.parse import quote
 
 from benchmarks.engine import Client, memory_of
-from benchmarks.results import keep
+from benchmarks.results import keep, medians
 from lab import cgroups, swarm
 from lab.lab import Lab, running
 from lab.state import Engine
@@ -38,7 +38,7 @@ NS = 10**9
 MB = 1 << 20
 
 
-def run(*, parts: Sequence[str], engines: Sequence[Engine], services: int, tasks: int) -> None:
+def run(*, parts: Sequence[str], engines: Sequence[Engine], services: int, tasks: int, turns: int) -> None:
     """Measure, print, keep."""
     measures: dict[str, Callable[[Engine], Figures]] = {
         "services": lambda engine: new_services(engine, services),
@@ -50,8 +50,9 @@ def run(*, parts: Sequence[str], engines: Sequence[Engine], services: int, tasks
     }
     results = {}
     for part in parts:
-        results[part] = {engine: measures[part](engine) for engine in engines}
-        show(part, results[part])
+        samples = [{engine: measures[part](engine) for engine in engines} for _ in range(turns)]
+        show(part, {engine: medians([turn[engine] for turn in samples]) for engine in engines})
+        results[part] = samples
     print(f"kept in {keep('growth', dict(results))}")
 
 

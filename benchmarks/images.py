@@ -1,4 +1,4 @@
-"""Images beside dockerd 26: load, save, push, pull and removal of an image of 200 MB, builds cold and cached, and a
+"""Images beside dockerd 28: load, save, push, pull and removal of an image of 200 MB, builds cold and cached, and a
 large context. Also how much memory shoald needs to pull 2 GB.
 
 Both engines run in lab hosts of the same kind, each with its own registry, and take turns within each measurement.
@@ -12,21 +12,18 @@ import json
 import os
 import random
 import shutil
-import statistics
 import tarfile
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import IO
 
-from benchmarks.beside import ENGINES, Labs, docker, report, show
+from benchmarks.beside import ENGINES, Labs, docker, interleaved, report, show
 from benchmarks.results import keep
 from lab.dockerd import load
 from lab.hosts import host_lib
 from lab.image import archive, build
 from lab.lab import Lab, running
 from lab.network import REGISTRY
-from lab.state import Engine
 
 AIMS = {
     "load_s": (0.7, "at most"),
@@ -55,8 +52,6 @@ EXPOSE 80
 CMD ["cat", "three"]
 """
 
-Times = dict[str, dict[Engine, float]]
-
 
 def run(*, turns: int, size_mb: int, memory_mb: int) -> None:
     """Measure, print, keep."""
@@ -77,17 +72,6 @@ def run(*, turns: int, size_mb: int, memory_mb: int) -> None:
         print(f"shoald's memory above idle, at most: {told} (aim for the pull: {MEMORY_AIM_MB} MB)")
     facts = {"turns": turns, "size_mb": size_mb, "load_after": os.getloadavg()[0]}
     print(f"kept in {keep('images', {**facts, 'figures': rows, 'memory_above_idle_mb': memory})}")
-
-
-def interleaved(labs: Labs, turns: int, measure: Callable[[Lab], dict[str, float]]) -> Times:
-    """Medians of the values that `measure` returns. The engines take turns, and the first turn is not counted."""
-    found: dict[str, dict[Engine, list[float]]] = {}
-    for turn in range(turns + 1):
-        for engine, lab in labs.items():
-            for name, seconds in measure(lab).items():
-                if turn:
-                    found.setdefault(name, {each: [] for each in labs})[engine].append(seconds)
-    return {name: {each: statistics.median(some) for each, some in row.items()} for name, row in found.items()}
 
 
 # --- measurements ---

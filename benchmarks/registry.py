@@ -15,17 +15,15 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from benchmarks.beside import Labs, buildx, docker, report, show
-from benchmarks.images import IMAGE, forget_registry, interleaved, write_image
+from benchmarks.beside import RIVAL, Labs, buildx, docker, interleaved, report, show
+from benchmarks.images import IMAGE, forget_registry, write_image
 from benchmarks.results import keep
 from lab.cgroups import processor_s
 from lab.hosts import host_lib
 from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import ROOT, newest
-from lab.state import Engine
 
-RIVAL: Engine = "dockerd-28"
 STORE = ("--feature", "containerd-snapshotter=true")
 AIMS = {
     "pull_s": (0.5, "at most"),
@@ -67,8 +65,8 @@ def run(*, turns: int, size_mb: int) -> None:
         layers = _seed(labs, write_image(place / "image.tar", size_mb, LAYERS), place / "layers")
         bare: list[float] = []
         times |= interleaved(labs, turns, lambda lab: _life(lab, layers, bare))
-    rows = report(times, AIMS, RIVAL)
-    show(rows, RIVAL)
+    rows = report(times, AIMS)
+    show(rows)
     least = round(statistics.median(bare), 3)
     print(f"The registry takes {least} s for the same layers from a program that does nothing but upload them.")
     facts = {"turns": turns, "size_mb": size_mb, "layers": LAYERS, "bare_push_s": least}

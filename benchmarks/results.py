@@ -5,7 +5,7 @@ import os
 import platform
 import statistics
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -21,6 +21,11 @@ def summary(seconds: Sequence[float]) -> dict[str, float]:
         "max_ms": round(max(seconds) * 1000, 1),
         "count": len(seconds),
     }
+
+
+def medians(turns: Sequence[Mapping[str, float]]) -> dict[str, float]:
+    """The median of each figure, which every turn must have."""
+    return {name: statistics.median(turn[name] for turn in turns) for name in turns[0]}
 
 
 def machine() -> dict[str, object]:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The command that runs benchmarks: `benchmarks/run.py start` (as root, after script/bootstrap --test).
+"""The command that runs benchmarks: `benchmarks/run.py engine` (as root, after script/bootstrap --test).
 
 Each benchmark prints a table and stores its figures, the machine's facts and the commit in benchmarks/results/.
 """
@@ -24,9 +24,6 @@ def main() -> int:
     """Choose and run one benchmark."""
     parser = argparse.ArgumentParser(prog="script/bench", description="Benchmarks of Shoal beside a real dockerd.")
     commands = parser.add_subparsers(required=True, dest="what")
-    start = commands.add_parser("start", help="docker run --rm busybox true, and a service of 50 replicas")
-    start.add_argument("--runs", type=int, default=30, help="docker run per engine (default 30)")
-    start.add_argument("--replicas", type=int, default=50, help="tasks of the service (default 50; 0: leave it out)")
     previous = commands.add_parser("previous", help="docker run and service updates, beside the last release")
     previous.add_argument("--turns", type=int, default=20, help="rolling updates of each (default 20)")
     scheduler = commands.add_parser("scheduler", help="place backlogs of tasks, with the store and without Raft")
@@ -34,8 +31,8 @@ def main() -> int:
     scheduler.add_argument("--tasks", type=int, nargs="+", default=[1_000, 10_000, 100_000])
     failover = commands.add_parser("failover", help="from the death of the leader to the next write")
     failover.add_argument("--runs", type=int, default=10, help="deaths per engine (default 10)")
-    engines = ["shoald", "dockerd", "dockerd-26"]
-    failover.add_argument("--engines", nargs="+", choices=engines, default=["shoald", "dockerd-26"])
+    engines = ["shoald", "dockerd", "dockerd-26", "dockerd-28"]
+    failover.add_argument("--engines", nargs="+", choices=engines, default=["shoald", "dockerd-28"])
     outage = commands.add_parser("outage", help="failed requests at power losses, daemon outages, drains, updates")
     outage.add_argument("--turns", type=int, default=3, help="of each event and engine (default 3)")
     outage.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
@@ -64,6 +61,7 @@ def main() -> int:
     simulated.add_argument("--services", type=int, default=1, help="that share the tasks (default 1)")
     simulated.add_argument("--secrets", type=int, default=0, help="each with a service; some get a new version")
     simulated.add_argument("--rest", type=float, default=10, help="seconds of watching it at rest (default 10)")
+    simulated.add_argument("--turns", type=positive, default=3, help="each on a new swarm (default 3)")
     images = commands.add_parser("images", help="load, save, push, pull, removal, builds, memory of a large pull")
     images.add_argument("--turns", type=int, default=5, help="of each engine (default 5; builds twice as many)")
     images.add_argument("--size", type=int, default=200, help="megabytes of the image and the context (default 200)")
@@ -82,13 +80,11 @@ def main() -> int:
     commits = commands.add_parser("commits", help="commits per second of three managers, beside etcd 3.4")
     commits.add_argument("--seconds", type=float, default=8, help="each figure (default 8)")
     commits.add_argument("--idle", type=float, default=20, help="seconds of watching idle managers (default 20)")
+    commits.add_argument("--turns", type=positive, default=3, help="of each system (default 3)")
     volumes = commands.add_parser("volumes", help="moves, backups and standby copies of PostgreSQL, beside plain rsync")
     volumes.add_argument("--size", type=int, default=2000, help="megabytes of the database (default 2000; 0: none)")
     volumes.add_argument("--files", type=int, default=1_000_000, help="of another volume (default 1,000,000; 0: none)")
     volumes.add_argument("--turns", type=int, default=3, help="of each figure (default 3)")
-    idle = commands.add_parser("idle", help="CPU time of the daemons of a swarm whose tasks do nothing")
-    idle.add_argument("--services", type=int, default=50, help="each has a task on both nodes (default 50)")
-    idle.add_argument("--seconds", type=float, default=180, help="how long to measure (default 180)")
     store = commands.add_parser("store", help="snapshot and restore of a full store, memory of an object")
     store.add_argument("--objects", type=int, default=100_000)
     growth = commands.add_parser("growth", help="cost per service, task and health check at 1x, 3x and 10x the size")
@@ -97,6 +93,7 @@ def main() -> int:
     growth.add_argument("--engines", nargs="+", choices=["shoald", "dockerd-28"], default=["shoald", "dockerd-28"])
     growth.add_argument("--services", type=int, default=500, help="at 10x (default 500)")
     growth.add_argument("--tasks", type=int, default=200, help="at 10x (default 200)")
+    growth.add_argument("--turns", type=positive, default=3, help="of each part and engine (default 3)")
     peers = commands.add_parser("peers", help="beside Docker Swarm, Kubernetes and Nomad: starts, updates, memory, CPU")
     systems = ["shoal", "swarm", "kubernetes", "nomad"]
     peers.add_argument("--systems", nargs="+", choices=systems, default=systems)
@@ -116,7 +113,6 @@ def main() -> int:
     from benchmarks import failover as failover_benchmark
     from benchmarks import growth as growth_benchmark
     from benchmarks import https as https_benchmark
-    from benchmarks import idle as idle_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
@@ -125,7 +121,6 @@ def main() -> int:
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
     from benchmarks import stack as stack_benchmark
-    from benchmarks import start as start_benchmark
     from benchmarks import store as store_benchmark
     from benchmarks import volumes as volumes_benchmark
     from benchmarks import wireguard as wireguard_benchmark
@@ -134,9 +129,7 @@ def main() -> int:
 
     try:
         if arguments.what == "commits":
-            commits_benchmark.run(seconds=arguments.seconds, idle_s=arguments.idle)
-        elif arguments.what == "idle":
-            idle_benchmark.run(services=arguments.services, seconds=arguments.seconds)
+            commits_benchmark.run(seconds=arguments.seconds, idle_s=arguments.idle, turns=arguments.turns)
         elif arguments.what == "builds":
             builds_benchmark.run(turns=arguments.turns, size_mb=arguments.size)
         elif arguments.what == "registry":
@@ -149,7 +142,11 @@ def main() -> int:
             volumes_benchmark.run(size_mb=arguments.size, files=arguments.files, turns=arguments.turns)
         elif arguments.what == "growth":
             growth_benchmark.run(
-                parts=arguments.parts, engines=arguments.engines, services=arguments.services, tasks=arguments.tasks
+                parts=arguments.parts,
+                engines=arguments.engines,
+                services=arguments.services,
+                tasks=arguments.tasks,
+                turns=arguments.turns,
             )
         elif arguments.what == "peers":
             peers_benchmark.run(
@@ -159,7 +156,7 @@ def main() -> int:
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":
             simulated_benchmark.run(
-                arguments.nodes, arguments.tasks, arguments.services, arguments.rest, arguments.secrets
+                arguments.nodes, arguments.tasks, arguments.services, arguments.rest, arguments.secrets, arguments.turns
             )
         elif arguments.what == "previous":
             previous_benchmark.run(turns=arguments.turns)
@@ -183,10 +180,8 @@ def main() -> int:
             outage_benchmark.run(turns=arguments.turns, engines=arguments.engines, only=arguments.only)
         elif arguments.what == "https":
             https_benchmark.run(turns=arguments.turns, seconds=arguments.seconds, routes=arguments.routes)
-        elif arguments.what == "failover":
-            failover_benchmark.run(runs=arguments.runs, engines=arguments.engines)
         else:
-            start_benchmark.run(runs=arguments.runs, replicas=arguments.replicas)
+            failover_benchmark.run(runs=arguments.runs, engines=arguments.engines)
     except LabError as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1

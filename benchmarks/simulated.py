@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import multiprocessing
 import os
 import statistics
 import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -28,7 +30,7 @@ from api.types.objects import Node, NodeState, TaskState
 from api.types.overview import OverviewMessage
 from api.types.secret import DependencySpec
 from api.types.swarm import FileTarget, SecretReference, UpdateConfig
-from benchmarks.results import keep
+from benchmarks.results import keep, medians
 from lab.paths import ROOT
 from lab.unixhttp import ask
 from manager.labels.definitions import FOLLOW
@@ -49,20 +51,30 @@ LOOK_S = 0.5
 """Counting tasks takes the manager's time, too."""
 
 
-def run(nodes: int, tasks: int, services: int, rest_s: float, secrets: int) -> None:
+def run(nodes: int, tasks: int, services: int, rest_s: float, secrets: int, turns: int) -> None:
     """Until every task's RUNNING is back in the store, then at rest; print and keep the figures."""
     place = SHARED_MEMORY if SHARED_MEMORY.is_dir() else None
-    with tempfile.TemporaryDirectory(prefix="simulated-", dir=place) as directory:
-        metrics = uvloop.run(_measured(Path(directory), nodes, tasks, services, rest_s, secrets))
+    samples = []
+    for _ in range(turns):  # each in a new process, whose memory is that of one manager
+        with (
+            tempfile.TemporaryDirectory(prefix="simulated-", dir=place) as directory,
+            ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process,
+        ):
+            samples.append(process.submit(_turn, Path(directory), nodes, tasks, services, rest_s, secrets).result())
+    metrics = medians(samples)
     for name, value in metrics.items():
         print(f"{name:>24}: {value}")
-    asked = {"nodes": nodes, "tasks": tasks, "services": services, "secrets": secrets}
+    asked = {"nodes": nodes, "tasks": tasks, "services": services, "secrets": secrets, "turns": turns}
     print(keep("simulated", {**asked, **metrics}))
+
+
+def _turn(directory: Path, nodes: int, tasks: int, services: int, rest_s: float, secrets: int) -> dict[str, float]:
+    return uvloop.run(_measured(directory, nodes, tasks, services, rest_s, secrets))
 
 
 async def _measured(
     directory: Path, nodes: int, tasks: int, services: int, rest_s: float, secrets: int
-) -> dict[str, object]:
+) -> dict[str, float]:
     async with Swarm(directory, heartbeat_ns=HEARTBEAT_NS) as swarm, contextlib.AsyncExitStack() as stack:
         store = swarm.control_store()
         began, cpu = time.perf_counter(), time.process_time()
