@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.containers.rootfs.layered import check_directories
+from worker.engine.containers.rootfs.layered import check_volume_targets, check_working_directory
 
 
 def layers(root: Path, *contents: str) -> list[Path]:
@@ -39,17 +39,18 @@ def layers(root: Path, *contents: str) -> list[Path]:
 def test_a_file_in_the_place_of_a_directory_is_refused(tmp_path: Path, contents: list[str], file: str) -> None:
     image = layers(tmp_path, *contents)
     with pytest.raises(InvalidArgument, match=f"^Cannot mkdir: {file} is not a directory$"):
-        check_directories(image, "/a/x/../b/", [])
+        check_working_directory(image, "/a/x/../b/")
     with pytest.raises(InvalidArgument, match=f"over existing file, file exists {file}$"):
-        check_directories(image, "", ["/other/../a/b"])
+        check_volume_targets(image, ["/other/../a/b"])
 
 
 @pytest.mark.parametrize("contents", [[""], ["a/b/"], ["a/b@"], ["a@"], ["a/b", "a/b/"], ["a/b", "a", "a/"]])
 def test_directories_links_and_hidden_files_are_no_obstacle(tmp_path: Path, contents: list[str]) -> None:
     image = layers(tmp_path, *contents)
-    check_directories(image, "/a/b", ["/a/b", "/" + "x" * 300])
+    check_working_directory(image, "/a/b")
+    check_volume_targets(image, ["/a/b", "/" + "x" * 300])
     with pytest.raises(InvalidArgument):  # the same look does find a file on top
-        check_directories([*image, *layers(image[0], "a/b")], "/a/b", [])
+        check_working_directory([*image, *layers(image[0], "a/b")], "/a/b")
 
 
 @pytest.mark.root
@@ -58,6 +59,7 @@ def test_a_file_that_a_later_layer_has_removed_is_no_obstacle(tmp_path: Path) ->
     os.mknod(upper / "a/b", stat.S_IFCHR, 0)
     os.setxattr(upper / "c", "trusted.overlay.opaque", b"y")
     for path in ("/a/b", "/c/d/e"):
-        check_directories([lower, upper], path, [path])
+        check_working_directory([lower, upper], path)
+        check_volume_targets([lower, upper], [path])
         with pytest.raises(InvalidArgument):
-            check_directories([lower], path, [])
+            check_working_directory([lower], path)

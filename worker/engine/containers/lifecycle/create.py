@@ -37,7 +37,7 @@ from worker.engine.containers.lifecycle.namespaces import network_request
 from worker.engine.containers.lifecycle.oci import resources, tmpfs_options
 from worker.engine.containers.lifecycle.sources import check_exists
 from worker.engine.containers.model import ContainerRecord, MountRecord
-from worker.engine.containers.rootfs.layered import check_directories
+from worker.engine.containers.rootfs.layered import check_volume_targets, check_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
 from worker.engine.images.platforms import HOST, Platform, mismatch, parse_platform, suited
@@ -157,11 +157,13 @@ class Creator:
         config.hostname = config.hostname or _hostname(record.id, host)
         line = command_line(config)
         record = msgspec.structs.replace(record, host_config=host, path=line[0], args=line[1:])
+        layers = [*image.layers, deps.layout.init]
+        if config.working_dir not in ("", "/"):
+            await deps.disk.run(check_working_directory, layers, config.working_dir)
         async with contextlib.AsyncExitStack() as undo:
             record = msgspec.structs.replace(record, mounts=await self._mounts(mount_requests, record.id, undo))
-            volumes = mounts.filled_from_image(record.mounts, host)
-            if volumes or config.working_dir not in ("", "/"):
-                await deps.disk.run(check_directories, [*image.layers, deps.layout.init], config.working_dir, volumes)
+            if volumes := mounts.filled_from_image(record.mounts, host):
+                await deps.disk.run(check_volume_targets, layers, volumes)
             undo.push_async_callback(self._rootfs.remove, record.id)
             await self._rootfs.create(record.id, storage_size(host))
             undo.push_async_callback(deps.images.release, record.image_id, record.id)

@@ -47,12 +47,16 @@ def find(layers: Sequence[str], path: str) -> Entry | None:
     return found
 
 
-def check_directories(layers: Sequence[Path], working_directory: str, volumes: Iterable[str]) -> None:
-    """Raises InvalidArgument, in dockerd's words, if the image has a file in the place of a container's working
-    directory or of a volume. A file behind a link is found by the start."""
-    paths = [os.fspath(layer) for layer in layers]
-    if (found := find(paths, working_directory)) is not None and found.is_file:
+def check_working_directory(layers: Sequence[Path], path: str) -> None:
+    """Raises InvalidArgument, in dockerd's words, if the image has a file in its place. A file behind a link is found
+    by the start."""
+    if (found := find([os.fspath(layer) for layer in layers], path)) is not None and found.is_file:
         raise InvalidArgument(f"Cannot mkdir: {found.path} is not a directory")
+
+
+def check_volume_targets(layers: Sequence[Path], volumes: Iterable[str]) -> None:
+    """As `check_working_directory`, for the mount points of volumes."""
+    paths = [os.fspath(layer) for layer in layers]
     for path in volumes:
         if (found := find(paths, path)) is not None and found.is_file:
             raise InvalidArgument(f"cannot mount volume over existing file, file exists {found.path}")
