@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -43,8 +44,10 @@ _NAMED = re.compile(r"gen[\w-]*|\b(sv|veth)[0-9a-f]{7,}|\d+|<[^>]*>")
 
 def read_help(engine: Engine) -> Help:
     """What flags the engine's docker CLI has."""
+    environment = os.environ | {"DOCKER_API_VERSION": engine.version}  # the CLI hides the flags of later versions
     return {
-        name: flags(subprocess.check_output([engine.program, *name.split(), "--help"], text=True)) for name in ASKED
+        name: flags(subprocess.check_output([engine.program, *name.split(), "--help"], env=environment, text=True))
+        for name in ASKED
     }
 
 
