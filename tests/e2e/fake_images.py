@@ -37,6 +37,11 @@ IMAGES = {
 }
 
 
+def _executable(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.mode = 0o755
+    return member
+
+
 def layer() -> bytes:
     """Busybox, this Python with the few modules that the program needs, and the program."""
     modules = subprocess.run([sys.executable, "-IS", PROGRAM, "--modules"], capture_output=True, text=True, check=True)
@@ -54,7 +59,7 @@ def layer() -> bytes:
     buffer = io.BytesIO(build().layer)
     with tarfile.open(fileobj=buffer, mode="a", format=tarfile.PAX_FORMAT, dereference=True) as tar:
         for place, path in files.items():
-            tar.add(path, place.lstrip("/"), filter=lambda member: member.replace(mode=0o755, deep=False))
+            tar.add(path, place.lstrip("/"), filter=_executable)
         names = b"hosts: files dns\n"
         member = tarfile.TarInfo("etc/nsswitch.conf")
         member.size = len(names)

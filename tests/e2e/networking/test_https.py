@@ -53,6 +53,7 @@ def lab(_lab: Lab) -> Iterator[Lab]:
             what="no proxy",
         )
         assert get(_lab, node, "shop.test") is None
+    until(lambda: not any(containers(_lab, "shop", NODES).values()), timeout_s=30, what="the end of the last task")
 
 
 def httpd(lab: Lab, name: str, *options: str) -> None:

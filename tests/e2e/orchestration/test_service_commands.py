@@ -136,7 +136,6 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.thorough
 def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stack) -> None:
     def secret() -> str:
         names = "{{range .Spec.TaskTemplate.ContainerSpec.Secrets}}{{.SecretName}}{{end}}"
@@ -150,7 +149,7 @@ def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stac
     stack.docker.ok("secret", "create", "-l", "shoal.follow=true", "s_key.2", str(password))
     until(lambda: secret() == "s_key.2", timeout_s=40, what="the rotation")
     until(lambda: "completed" in stack.shoald("status", "s_web").stdout, timeout_s=40, what="the update")
-    assert '"SecretName": "s_key.2"' in stack.plan().stdout
+    assert "Secrets.key: s_key.2 (0:0 0444) -> s_key (0:0 0444)" in stack.plan().stdout
 
     stack.write({"web": {**web, "command": ["sh", "-c", "exit 3"]}}, secrets=secrets)
     deployed = stack.docker.run("stack", "deploy", "--detach", "-c", str(stack.file), "s")

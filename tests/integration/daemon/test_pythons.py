@@ -84,8 +84,8 @@ def test_the_newest_python_of_conda_forge() -> None:
     python = conda("python=3.14") / "python"
     venv = CACHE / "locked"
     if not (venv / LOCKED.name).exists() or (venv / LOCKED.name).read_bytes() != LOCKED.read_bytes():
-        run(python, "-m", "venv", "--clear", "--without-pip", venv)
-        run(sys.executable, "-m", "pip", "--python", venv, "install", "--no-compile", "--no-deps", "-r", LOCKED)
+        run(python, "-m", "venv", "--clear", venv)  # with its own pip: Debian 12's does not run on this Python
+        run(venv / "bin/pip", "install", "--no-compile", "--no-deps", "-r", LOCKED)
         shutil.copy(LOCKED, venv)
     smoke_test(venv / "bin/python", [str(venv / "bin/python"), "-m", "daemon.main"], ROOT)
 
