@@ -178,8 +178,9 @@ def make_box(directory: Path) -> Path:
 
 
 @pytest.mark.skipif(
-    not Path("/usr/sbin/libvirtd").exists(),
-    reason="needs libvirt: apt-get install vagrant-libvirt libvirt-daemon dnsmasq-base qemu-system-x86 qemu-utils",
+    not (Path("/usr/sbin/libvirtd").exists() and shutil.which("virsh")),
+    reason="needs libvirt: apt-get install vagrant-libvirt libvirt-daemon libvirt-clients dnsmasq-base qemu-system-x86 "
+    "qemu-utils",
 )
 def test_the_libvirt_provider(tmp_path: Path) -> None:
     """One machine: each takes minutes under emulation."""

@@ -126,19 +126,35 @@ def test_packets_between_nodes_are_encrypted(lab: Lab) -> None:
 
 
 def test_a_change_of_keys_and_a_restart_lose_no_request(lab: Lab) -> None:
+    server = inside(lab, "w1")
     with (
         Wire(lab) as wire,
         Load(lab, "m1", (address(lab, "web", "secret"), 80), rate=4, inside=inside(lab, "m1")) as load,
     ):
+        wait_for_requests(lab, server)
         for _ in range(2):
             for host in ("m1", "w1"):
                 rekey(lab, host)
+                wait_for_requests(lab, server)
         lab.kill("w1")
         lab.start("w1", timeout_s=SLOW_S)
         rekey(lab, "w1")
+        wait_for_requests(lab, server)
         load.clean(20)
     assert wire.seen["clear"] == 0
     assert {sender: len(keys) for sender, keys in wire.seen["keys"].items()} == {"10.99.0.11": 3, "10.99.0.101": 4}
+
+
+def wait_for_requests(lab: Lab, server: int) -> None:
+    """Until the process `server` on w1 has accepted more connections, so that the current keys have been used."""
+
+    def accepted() -> int:
+        lines = lab.run("w1", "cat", f"/proc/{server}/net/snmp").stdout.splitlines()
+        names, values = (line.split() for line in lines if line.startswith("Tcp:"))
+        return int(values[names.index("PassiveOpens")])
+
+    before = accepted()
+    until(lambda: accepted() >= before + 4, timeout_s=SLOW_S, what="requests to reach the server")
 
 
 def rekey(lab: Lab, host: str) -> None:
