@@ -1,4 +1,4 @@
-"""Random sequences of docker commands come to the same on shoald and on dockerd 26: a few fixed seeds, for a minute.
+"""Random sequences of docker commands come to the same on shoald and on dockerd 28: a few fixed seeds, for a minute.
 
 `script/test --only generated` goes on with new seeds, and cuts down what differs.
 """
@@ -10,7 +10,7 @@ import time
 import pytest
 
 from tests.differential.conftest import RUN
-from tests.differential.engines import NEWEST, TODAY, arena, latest
+from tests.differential.engines import NEWEST, arena, latest
 from tests.differential.generator.generate import generate
 from tests.differential.generator.known_differences.examples import examples
 from tests.differential.generator.runner import duel, read_help, unused
@@ -20,9 +20,15 @@ SECONDS = 70
 """A busy machine plays fewer of them."""
 
 
+@pytest.fixture(autouse=True)
+def newest_dockerd() -> None:
+    if latest() is not NEWEST:
+        pytest.skip("there is no dockerd 28 to compare with: script/bootstrap --test --newest")
+
+
 @pytest.mark.thorough
 def test_sequences_of_fixed_seeds() -> None:
-    with arena(f"{RUN}-gen", TODAY) as (dockerd, shoald):
+    with arena(f"{RUN}-gen", NEWEST) as (dockerd, shoald):
         both, help = duel(dockerd, shoald), read_help(dockerd)
         began, found = time.monotonic(), []
         for seed in SEEDS:
@@ -38,8 +44,6 @@ def test_sequences_of_fixed_seeds() -> None:
 @pytest.mark.timeout(1800)
 def test_the_examples_show_only_accepted_differences() -> None:
     """Prints the entries that no example needed: races, and differences from dockerd 26 alone."""
-    if latest() is not NEWEST:
-        pytest.skip("there is no dockerd 28 to compare with: script/bootstrap --test --newest")
     with arena(f"{RUN}-gen", NEWEST) as engines:
         both = duel(*engines)
         found = ["\n".join(map(str, (*each, *differences))) for each in examples() if (differences := both.play(each))]

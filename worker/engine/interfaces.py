@@ -388,10 +388,6 @@ class Networks(Protocol):
         """Take an endpoint of a running container away. Raises NotFound if the container is not on the network."""
         ...
 
-    def report_disconnect(self, container_id: str, network: str) -> None:
-        """Publish the event for a stopped container that has left the network, if the network still exists."""
-        ...
-
     async def reconcile(self, running: Sequence[str]) -> None:
         """After a daemon start: keep the sandboxes of `running`, remove all others, restore rules."""
         ...

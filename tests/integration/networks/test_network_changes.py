@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
-import time
 
 import pytest
 
@@ -150,14 +148,6 @@ def test_a_stopped_container_leaves_a_network_that_is_gone(api: Api) -> None:
         assert set(api.inspect(name)["NetworkSettings"]["Networks"]) == {"bridge"}
         api.ok("POST", f"/containers/{name}/start")
         assert api("POST", "/networks/gone/disconnect", {"Container": name}).status == 404
-
-
-def test_a_stopped_container_that_leaves_a_network_has_an_event(api: Api) -> None:
-    container = api.create("stopped")
-    api.ok("POST", "/networks/bridge/disconnect", {"Container": container})
-    events = api("GET", "/events", since="1", until=str(time.time()), filters={"event": ["disconnect"]})
-    attributes = [json.loads(line)["Actor"]["Attributes"] for line in events.body.splitlines()]
-    assert attributes.count({"container": api.inspect(container)["Id"], "name": "bridge", "type": "bridge"}) == 1
 
 
 def test_a_container_that_is_restarted_keeps_its_address(api: Api) -> None:

@@ -262,9 +262,6 @@ class FakeNetworks:
     async def reconcile(self, running: Sequence[str]) -> None:
         self.kept = list(running)
 
-    def report_disconnect(self, container_id: str, network: str) -> None:
-        return None
-
     def is_local(self, network: str) -> bool:
         return True
 

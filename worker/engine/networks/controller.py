@@ -357,11 +357,6 @@ class NetworkController:
         await self._live.disconnect(container_id, network, force=force)
         self._attachments.tidy()
 
-    def report_disconnect(self, container_id: str, network: str) -> None:
-        """See `interfaces.Networks.report_disconnect`."""
-        if (found := self._catalog.named(network)) is not None:
-            self._emit("disconnect", found, container_id)
-
     # --- the API ----------------------------------------------------------------------------------------------
 
     def precheck(self, body: NetworkCreate) -> None:

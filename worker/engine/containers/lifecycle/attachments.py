@@ -78,15 +78,13 @@ class Attachments:
         """A stopped container can also leave a network that is gone. Raises NotFound if it is not on the network."""
         container = self._deps.store.get(ref)
         async with container.lock:
-            record, running = container.record, container.running
-            if running:
+            record = container.record
+            if container.running:
                 await self._deps.networks.disconnect(record.id, network, force=force)
             elif network not in networks_of(record, None):
                 where = f"container {record.id} is not connected to"
                 raise NotFound(f"{where} the network {network}", once=f"{where} network {network}")
             await self._keep(container, {name for name in networks_of(record, None) if name != network})
-            if not running:
-                self._deps.networks.report_disconnect(record.id, network)
 
     async def take_up(self, container: Container) -> None:
         """For a container that ran while the daemon was away. A crash may have come between the change of the network
