@@ -29,6 +29,7 @@ class Mounts:
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
         mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
         self._targets = [each.get("target") or "" for each in mounted] + service.texts("tmpfs")
+        self._user = service.text("user").partition(":")[0]
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
@@ -132,6 +133,8 @@ class Mounts:
         target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
         if copy.mode == DIRECTORY:
             entry.note("source", "the directory is copied to the nodes, so changes in it need a deployment")
+        elif not copy.mode & 0o044 and self._user.isdigit() and self._user not in ("0", str(copy.uid)):
+            entry.note("source", f"only user {copy.uid} can read the file, and the service runs as user {self._user}")
         if copy.mode & 0o004:
             self.configs.append(
                 ConfigReference(config_name=self._files.of_path("config", mount.source, copy), file=target)

@@ -210,6 +210,15 @@ def test_a_copied_file_keeps_its_mode_and_owner() -> None:
     assert (secret.file.uid, secret.file.gid, secret.file.mode) == ("999", "70", 0o600)
 
 
+@pytest.mark.parametrize(
+    ("path", "user", "warned"),
+    [("private", "1000:70", True), ("private", "999", False), ("private", "0", False), ("public", "1000", False)],
+)
+def test_a_file_that_the_user_cannot_read_is_a_warning(path: str, user: str, warned: bool) -> None:
+    _, findings = stack_of({"a": {"user": user, "volumes": [bind(f"/p/{path}", read_only=True)]}})
+    assert any("only user 999 can read the file" in note for note in findings.notes) == warned
+
+
 def test_a_directory_is_copied_unless_it_has_to_stay_a_mount() -> None:
     def is_copied(services: dict[str, Any], **more: Any) -> bool:
         stack, _ = stack_of(services, **more)
