@@ -480,9 +480,9 @@ REFUSALS: tuple[KnownDifference, ...] = (
     ),
     KnownDifference(
         r"exec\.(err|out)|end\.json/sees/.*/refused",
-        "a command runs also after the target of a link has stopped",
+        "a command runs also after the target of a link has stopped or has left the default bridge",
         TAKEN,
-        r".*Cannot link to a non running container: .*",
+        r".*(Cannot link to a non running container: |container \S+ not attached to default bridge network).*",
         when=earlier("--link |Links"),
         ends=True,
     ),
