@@ -505,3 +505,10 @@ def test_an_end_during_a_check_is_no_failure_of_the_check(api: Api) -> None:
         api.ok("POST", "/containers/web/wait")
         health = api.inspect("web")["State"]["Health"]
         assert (health["FailingStreak"], {each["ExitCode"] for each in health["Log"]}) == (0, {0}), health
+
+
+def test_exec_names_the_missing_directory_and_not_the_command_in_it(api: Api) -> None:
+    container = api.run("no-workdir")
+    code, output = api.exec(container, "./run", WorkingDir="/missing")
+    assert (code, 'chdir to cwd ("/missing")' in output) == (127, True), output
+    assert 'exec: "./run"' in api.exec(container, "./run", WorkingDir="/etc")[1]

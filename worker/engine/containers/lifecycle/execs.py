@@ -10,6 +10,7 @@ import logging
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -27,12 +28,12 @@ from worker.engine.containers.lifecycle.execfiles import ExecRecord, ExecRecords
 from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_env
 from worker.engine.containers.lifecycle.start import exit_code_of
 from worker.engine.containers.lifecycle.streamcopy import Connection, EndReason, Wiring, pump
-from worker.engine.containers.rootfs.inroot import read_text
+from worker.engine.containers.rootfs.inroot import is_missing, read_text
 from worker.engine.containers.states import Status, not_running
 from worker.engine.containers.store import Container
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import STDOUT, CheckLimits, CheckResult, Process, ProcessIO, Stream
-from worker.engine.runtime import apparmor, capabilities, users
+from worker.engine.runtime import apparmor, capabilities, errors, users
 from worker.engine.runtime.spec import ProcessSettings, Rlimit, process
 
 log = logging.getLogger(__name__)
@@ -249,6 +250,9 @@ class Execs:
             container.launching_execs += 1
             try:
                 running = await self._deps.runtime.exec(container.id, item.id, spec, io)
+            except InvalidArgument:
+                await _check_working_directory(container, spec)
+                raise
             finally:
                 container.launching_execs -= 1
         except NotFound as error:  # the container has just ended
@@ -413,6 +417,13 @@ class Execs:
 def _event_text(command: list[str]) -> str:
     """The command's text in events: the program, a space, the arguments."""
     return f"{command[0]} {' '.join(command[1:])}"
+
+
+async def _check_working_directory(container: Container, spec: dict[str, Any]) -> None:
+    """crun looks for the command first, and blames it when `./run` is missing because the directory is."""
+    root, directory = Path(f"/proc/{container.record.pid}/root"), spec["cwd"]
+    if await pathcalls.run(f"{root}{directory}", partial(is_missing, root, directory)):
+        raise errors.failure("exec", "chdir: No such file or directory", spec)
 
 
 async def _thawed(container: Container) -> None:

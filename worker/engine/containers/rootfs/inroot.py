@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import posixpath
@@ -36,6 +37,19 @@ def read_text(root: Path, path: str) -> str:
         return ""
     with os.fdopen(fd, "rb") as file:
         return file.read(TEXT_BYTES_MAX).decode("utf-8", "replace")
+
+
+def is_missing(root: Path, path: str) -> bool:
+    """False if that cannot be determined."""
+    with contextlib.suppress(OSError):
+        top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.close(open_in_root(top, path, os.O_PATH))
+        except FileNotFoundError:
+            return True
+        finally:
+            os.close(top)
+    return False
 
 
 def make_directories(root: Path, path: str, remap: Remap = NOT_REMAPPED) -> None:
