@@ -28,7 +28,7 @@ from tests.differential.generator.known_differences.commands import (
     same_words,
     with_health_checks,
 )
-from tests.differential.generator.known_differences.conditions import REFUSED
+from tests.differential.generator.known_differences.conditions import NOT_SENT, REFUSED
 from tests.differential.generator.known_differences.entry import KnownDifference
 from tests.differential.generator.known_differences.requests import REQUESTED
 from tests.differential.generator.requests import Request
@@ -164,6 +164,13 @@ def _refused(outcome: Outcome) -> bool:
     return outcome.code >= 400 or "Error response from daemon" in outcome.err
 
 
+def _not_sent(command: Command, outcome: Outcome) -> bool:
+    """Whether the docker CLI itself has refused to create an object."""
+    if isinstance(command, Request):
+        return False
+    return outcome.code == 125 if _name(command) == "run" else _name(command).endswith("create") and outcome.code != 0
+
+
 def _starts(command: Command) -> int:
     """How many containers the command starts, at most."""
     verb = _name(command).removeprefix("container ")
@@ -257,7 +264,8 @@ def compared(
     commands: tuple[str, ...] = ()
     for command, outcome in zip(sequence, theirs[::2], strict=False):
         text = " ".join((*command.verb, command.body) if isinstance(command, Request) else command.words)
-        commands += (f"{text} {REFUSED}" if _refused(outcome) else text,)
+        mark = REFUSED if _refused(outcome) else NOT_SENT if _not_sent(command, outcome) else ""
+        commands += (f"{text} {mark}" if mark else text,)
         steps += [(_name(command), commands), ("in vain", commands)]
     steps += [("end", (*commands, "")), ("left", (*commands, ""))]
     return list(_differences(steps, ours, theirs, _also_meant(sequence, theirs[::2]), set() if used is None else used))

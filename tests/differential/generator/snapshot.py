@@ -44,7 +44,7 @@ def seen(text: str) -> dict[str, dict[str, Any]]:
     )  # for a second, the kernel looks for others with an address
     for line in _CHOSEN_MAC.sub("(chosen)", _CHOSEN6.sub("(chosen)", text)).splitlines():
         if line.startswith("== "):
-            topic = topics.setdefault(line[3:], {})
+            topic = topics[line[3:]] = {}  # of a log with several runs, the last one counts
         elif topics and not _HOST_SIDE.search(line):
             name, _, value = line.partition("\t")
             value = " ".join(value.split())

@@ -14,6 +14,8 @@ from tests.differential.generator.known_differences.entry import Condition
 
 REFUSED = "<refused>"
 """Follows a command in `Difference.commands` if dockerd has refused it."""
+NOT_SENT = "<not sent>"
+"""Follows a command that creates an object if the docker CLI has refused it."""
 _RESTRICTIONS = {"nosuid", "nodev", "noexec"}
 
 
@@ -61,7 +63,8 @@ def names_missing_object(found: Difference) -> bool:
         return False
     name = re.escape((named[1] or named[2]).replace("gen", "$N", 1))
     creates = rf'^network create .*{name}$|--name {name} |^rename \S+ {name}$|name={name} |"Name": "{name}"'
-    made = [at for at, each in enumerate(found.commands[:-1]) if re.search(creates, each) and REFUSED not in each]
+    asks = [(at, each) for at, each in enumerate(found.commands[:-1]) if re.search(creates, each)]
+    made = [at for at, each in asks if not each.endswith((REFUSED, NOT_SENT))]
     return not made or any(re.search(r"\b(rm|prune|rename|DELETE)\b", each) for each in found.commands[made[-1] :])
 
 
