@@ -6,6 +6,7 @@ import re
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
+from api.wire.logins import LOGIN
 from base.text import decoded, whole
 
 RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
@@ -48,7 +49,7 @@ def check_location(text: str) -> None:
 
 def refuse_password(location: str) -> None:
     """Raises InvalidArgument for a password in an S3 location, where everybody can read it and restic ignores it."""
-    if re.match(r"s3:https?://[^/]*@", location):
+    if re.match(f"s3:https?://{LOGIN}", location):
         raise InvalidArgument("the repository's location has a user or password. Put them into the credentials")
 
 

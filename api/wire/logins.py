@@ -6,7 +6,9 @@ import re
 from typing import Final
 
 HIDDEN: Final = "<hidden>"
-_URL_LOGIN = re.compile(r'(?<=://)[^/\s"]+(?=@)')
+LOGIN: Final = r'(?:[^/\s"]+|[^/\s":@\[]+:(?!\d+/)[^\s"@]{1,256})(?=@)'
+"""What follows `://` in a URL with a login. A password may contain slashes, as S3 keys do; a port is no password."""
+_URL_LOGIN = re.compile(f"(?<=://){LOGIN}")
 _PASSWORD = re.compile(r'\b(pass(?:word|wd)?\d?|secret|token)=[^,\s"\\]+', re.IGNORECASE)
 _FAILED_COMMAND = re.compile(r'(?<=exec: ")(?:.*(?=": [a-z])|.*)', re.DOTALL)
 """Up to the reason, or to the end of a shortened message. A command line that was given as one word is all there."""

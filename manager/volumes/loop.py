@@ -16,6 +16,7 @@ from api.types.objects import Node, Service
 from api.types.volumeidentity import Inventory
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
 from api.types.volumesets import Phase, VolumeSet
+from api.wire.logins import without_logins
 from base import faultpoint
 from base.clock import NS
 from base.ids import swarm_id
@@ -233,7 +234,8 @@ def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
 
 
 def record(batch: Batch, services: Sequence[Service], node_id: str, report: VolumeReport) -> None:
-    report = replace(report, error=report.error[:1000], notice=report.notice[:1000], snapshot=report.snapshot[:64])
+    error = without_logins(report.error[:2000])[:1000]  # release 0.2.0 accepted a password in a repository's location
+    report = replace(report, error=error, notice=report.notice[:1000], snapshot=report.snapshot[:64])
     report = replace(report, repository_id=report.repository_id[:64], waiting=report.waiting and report.waiting[:1000])
     for stored in batch.view.all(VolumeSet):
         if (after := orders.reported(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:

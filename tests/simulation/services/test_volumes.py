@@ -174,6 +174,9 @@ def test_backups_follow_the_schedule_and_the_volume_and_failures_are_problems(sw
     swarm.wait(3600)
     assert swarm.backups[-1] == ("web.1", second)
     assert "The backup of web.1 failed: full; the last backup is" in problems(swarm)
+    swarm.disks[second].backup_error = "failed to open s3:https://key:ab/cd@host/bucket"
+    swarm.wait(600)
+    assert "failed to open s3:https://<hidden>@host/bucket" in problems(swarm)
     swarm.disks[second].full = False
     swarm.wait(600)
     assert problems(swarm) == ""
@@ -193,6 +196,8 @@ def test_backups_follow_the_schedule_and_the_volume_and_failures_are_problems(sw
         (BACKUP | {"shoal.backup": "soon"}, {}, "label shoal.backup"),
         (BACKUP | {"shoal.backup.repository": "rclone:remote:"}, {}, "invalid backup repository"),
         (BACKUP | {"shoal.backup.repository": "sftp:-oProxyCommand=x@host:/"}, {}, "invalid backup repository"),
+        (BACKUP | {"shoal.backup.repository": "s3:https://key:abcd@host/bucket"}, {}, "has a user or password"),
+        (BACKUP | {"shoal.backup.repository": "s3:https://key:ab/cd@host/bucket"}, {}, "has a user or password"),
         (BACKUP | {"shoal.backup.keep": "daily=0"}, {}, "invalid retention rule"),
         (EXCLUSIVE, {"order": "start-first"}, "runs two tasks at once"),
         ({"shoal.exclusive": "yes"}, {}, "neither true nor false"),

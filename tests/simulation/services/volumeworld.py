@@ -52,6 +52,7 @@ class Disk:
     orders: VolumeOrders = field(default_factory=VolumeOrders)
     heard_at: float = 0.0
     full: bool = False
+    backup_error: str = "full"
     removed: dict[str, list[VolumeIdentity]] = field(default_factory=dict)
     reported: VolumeReport | None = None
 
@@ -177,7 +178,7 @@ class VolumeWorld(Scenario):
                 continue
             self.backups.append((order.name, name))
             taken = {} if order.check else {"snapshot": "abc", "taken_at": self.clock.now_ns()}
-            yield VolumeReport(id=order.id, done=True, **({"error": "full"} if disk.full else taken))
+            yield VolumeReport(id=order.id, done=True, **({"error": disk.backup_error} if disk.full else taken))
         for set_id, names in disk.orders.unused.items():
             if not set(names) & disk.volumes.keys():
                 yield VolumeReport(id=set_id, gone=True)
