@@ -32,6 +32,8 @@ LOG = ("raft.db", "raft.db-wal", "raft.db-shm", "raft.db-mark")
 SMALL = ("swarm-node.crt", "swarm-node.key", "swarm-root-ca.crt", "swarm-raft.keys")
 STATE = ("state.json", "state.json.copy")
 CERTIFICATES = tuple(f"{directory}/{name}" for directory in ("certificates", "certificates.copy") for name in SMALL)
+PROBLEM_TIMES = "problems.json"
+"""A manager has it once it has seen a problem."""
 HOWS = ("removed", "emptied", "cut", "noise", "older")
 RECORDS = "worker.db"
 """Stands for all files whose name begins so: tests/unit has their damages one by one, with their mirror copies."""
@@ -44,6 +46,7 @@ FEW = [
 ALL = [
     *((host, name, how, "kill") for host in HOSTS for name in (*STATE, *CERTIFICATES) for how in HOWS),
     *((host, name, how, end) for host in (MANAGER, ALONE) for name in LOG for how in HOWS for end in ("stop", "kill")),
+    *((host, PROBLEM_TIMES, how, "kill") for host in (MANAGER, ALONE) for how in HOWS),
     *((host, RECORDS, "removed", "kill") for host in HOSTS),
 ]
 
@@ -150,4 +153,4 @@ def test_every_file_is_among_those_that_are_tried(swarms: Lab) -> None:
         directory = state_dir(swarms, host)
         names = {str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()}
         left = {name for name in names if not name.startswith((RECORDS, "records/")) and ".damaged-" not in name}
-        assert {name for name in left if ".unused-" not in name} <= {*STATE, *CERTIFICATES, *LOG}
+        assert {name for name in left if ".unused-" not in name} <= {*STATE, *CERTIFICATES, *LOG, PROBLEM_TIMES}

@@ -137,8 +137,7 @@ def test_a_node_runs_1000_overlay_tasks_with_5000_api_clients(node):
                 assert chunk
 
     node.kill("m1")
-    node.start("m1")
-    node.wait_ping("m1", timeout_s=300)
+    node.start("m1", timeout_s=300)
     swarm.wait_ready(node, 1)
     check_traffic()
     for name in names:

@@ -48,10 +48,11 @@ def seen(lab: Lab, host: str) -> str:
 
 @pytest.mark.thorough
 def test_files_of_a_stack_through_crashes(stack: Today, swarm_lab: Lab, tmp_path: Path) -> None:
+    others = {kind: stack.ok(kind, "ls", "-q").split() for kind in ("secret", "config")}  # the swarm is shared
     swarm_lab.kill("w2")
     swarm_lab.start("w2", env={faultpoint.VARIABLE: "files.handed"})
     stack.ok("stack", "deploy", "-c", str(tmp_path / "stack.yaml"), "shop")
-    assert [row["Name"] for row in stack.rows("secret", "ls")] == ["shop_key"]
+    assert [row["Name"] for row in stack.rows("secret", "ls") if row["ID"] not in others["secret"]] == ["shop_key"]
     until(lambda: not alive(swarm_lab.host("w2").daemon), timeout_s=20, what="the crash while the files are laid out")
     # The container was made and never ran: it is started when a manager has sent its files again.
     swarm_lab.start("w2")
@@ -70,4 +71,4 @@ def test_files_of_a_stack_through_crashes(stack: Today, swarm_lab: Lab, tmp_path
             assert VALUE not in Today(swarm_lab.socket(host)).ok("inspect", container)
     assert "in use by the following service: shop_web" in stack.bad("secret", "rm", "shop_key").err
     stack.ok("stack", "rm", "shop")
-    assert stack.ok("secret", "ls", "-q") == stack.ok("config", "ls", "-q") == ""
+    assert {kind: stack.ok(kind, "ls", "-q").split() for kind in others} == others
