@@ -13,7 +13,7 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 4
+LEVEL = 5
 """The level of this release. Releases without a reported level have level 0."""
 JOBS_LEVEL = 1
 """The first level with jobs: a task's spec does not show that the task is a job's."""
