@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from api.types.objects import Node, Service, SwarmNetwork
-from manager.overview.nodehealth import Silent
+from manager.problems.nodehealth import Silent
 from manager.store.memory import Change
 from manager.store.store import Store
 from manager.store.view import View

@@ -75,10 +75,10 @@ from manager.logs import ServiceLogs
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
-from manager.overview.nodehealth import NodeHealth
-from manager.overview.problemlist import PROBLEM_TIMES, ProblemList
-from manager.overview.problems import Split
 from manager.overview.watch import OverviewWatch
+from manager.problems.nodehealth import NodeHealth
+from manager.problems.problemlist import PROBLEM_TIMES, ProblemList
+from manager.problems.rules import Split
 from manager.scheduler.loop import Scheduler
 from manager.stacks import mutations as stack_mutations
 from manager.stacks.api import StackApi

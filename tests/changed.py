@@ -37,9 +37,9 @@ RULES = {
     "manager/dispatcher/* worker/agent/*": "*/test_manager_faults.py */test_service_faults.py */test_failover.py",
     "api/types/* api/rpc/* tests/wirenames/pinned.txt": "*/test_release_upgrade.py",
     "worker/peers/* daemon/swarmwide/*": "*/test_peer_port.py */test_swarm_wide_api.py",
-    "daemon/ui/* api/client/stackcli.py manager/overview/*": "*/test_web_ui.py */test_observing.py",
+    "daemon/ui/* api/client/stackcli.py manager/overview/* manager/problems/*": "*/test_web_ui.py */test_observing.py",
     "daemon/history/* worker/tasklogs/* cli/swarm/logs.py": "*/test_history_with_old_node.py",
-    "manager/alerts/* manager/overview/* manager/spec/checks.py daemon/hostchecks/*": "*/test_alerts.py",
+    "manager/alerts/* manager/problems/* manager/spec/checks.py daemon/hostchecks/*": "*/test_alerts.py",
     "daemon/metrics/* cli/host/doctor/*": "*/test_observing.py */test_monitoring.py */test_self_test.py",
     "cli/host/dockerimport/*": "*/test_import_docker.py",
     "script/bootstrap script/package requirements/* pyproject.toml README.md cli/host/install*": (

@@ -26,7 +26,7 @@ from manager.alerts.loop import origin_of
 from manager.alerts.mutations import find_receiver
 from manager.controlapi.control import Leader
 from manager.controlapi.featurelevel import check_level
-from manager.overview.alertproblems import settings_of
+from manager.problems.alertproblems import settings_of
 from manager.store.store import Store
 
 

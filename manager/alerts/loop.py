@@ -25,8 +25,8 @@ from base.atomicfile import write_durably
 from base.clock import NS, parse_time
 from manager.alerts import decide, senders
 from manager.alerts.senders import DeliveryError
-from manager.overview.alertproblems import settings_of
-from manager.overview.problemlist import ProblemList
+from manager.problems.alertproblems import settings_of
+from manager.problems.problemlist import ProblemList
 from manager.spec.checks import check_of, key
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component

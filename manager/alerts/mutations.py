@@ -12,7 +12,7 @@ from api.errors import Conflict, NotFound
 from api.types.alerts import AlertReceiver, AlertSettings
 from manager import operations as ops
 from manager.alerts import validate
-from manager.overview.alertproblems import settings_of
+from manager.problems.alertproblems import settings_of
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View

@@ -1,1 +1,1 @@
-"""The swarm at a glance, for the web UI, `shoald doctor` and metrics: summaries, node health and problems."""
+"""The swarm at a glance, for the web UI and `shoal status`: summaries of objects, and a watch of their changes."""

@@ -28,7 +28,7 @@ from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels import canary, homes, revisions
 from manager.labels.definitions import VOLUMES
-from manager.overview.problems import of_service, unprocessable
+from manager.problems.rules import of_service, unprocessable
 from manager.spec import updatestatus
 from manager.store.view import View
 

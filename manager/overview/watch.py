@@ -23,9 +23,6 @@ from api.types.servicestatus import ServiceReport
 from api.wire import httplabels
 from manager.httpproxy.report import route_report, swarm_report
 from manager.operations import Usages
-from manager.overview.nodehealth import NodeHealth
-from manager.overview.problemlist import ProblemList
-from manager.overview.problems import with_reason
 from manager.overview.status import report
 from manager.overview.summaries import (
     changed,
@@ -36,6 +33,9 @@ from manager.overview.summaries import (
     updating,
     usage_summary,
 )
+from manager.problems.nodehealth import NodeHealth
+from manager.problems.problemlist import ProblemList
+from manager.problems.rules import with_reason
 from manager.store.store import Store
 from manager.store.watch import Changes
 
@@ -157,7 +157,7 @@ class OverviewWatch:
         return swarm_report(self._store.view(), usages, self._store.clock.now_ns())
 
     def with_reasons(self, tasks: Iterable[Task]) -> list[Task]:
-        """See `manager.overview.problems.with_reason`."""
+        """See `manager.problems.rules.with_reason`."""
         view, now = self._store.view(), self._store.clock.now_ns()
         return [with_reason(view, task, now) for task in tasks]
 

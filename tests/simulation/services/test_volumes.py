@@ -14,7 +14,7 @@ from api.types.objects import TaskState
 from api.types.secret import DependencySpec
 from api.types.swarm import Mount
 from manager.controlapi.secrets import DependencyMutations
-from manager.overview.problems import of_service
+from manager.problems.rules import of_service
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, NFS, with_constraint, with_image, with_label, with_replicas
 from tests.simulation.services.volumeworld import HEARTBEAT_S, Volume, VolumeWorld

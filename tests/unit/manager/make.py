@@ -38,9 +38,9 @@ from base.clock import NS
 from manager.controlapi.control import Control
 from manager.dryrun import DryRun
 from manager.orchestrator.slots import Context
-from manager.overview.nodehealth import NodeHealth
-from manager.overview.problemlist import ProblemList
 from manager.overview.watch import OverviewWatch
+from manager.problems.nodehealth import NodeHealth
+from manager.problems.problemlist import ProblemList
 from manager.store.store import Store
 from manager.tunnels import Tunnels
 

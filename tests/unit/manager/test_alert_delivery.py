@@ -22,7 +22,7 @@ from api.types.swarm import Placement
 from manager.alerts import decide, loop, senders
 from manager.alerts.api import AlertsApi
 from manager.controlapi.featurelevel import kept
-from manager.overview import starttimes
+from manager.problems import starttimes
 from manager.spec.checks import CHECKS
 from tests.unit.authority import Authority
 from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec

@@ -12,7 +12,7 @@ from base.supervise import TaskOwner
 from manager.configrollout import ConfigRollout
 from manager.labels.definitions import FOLLOW
 from manager.labels.follow import stem, warnings
-from manager.overview.ignoredlabels import label_problems
+from manager.problems.ignoredlabels import label_problems
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store

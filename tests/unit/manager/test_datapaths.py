@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.types.objects import NodeDescription, NodeState
 from api.types.swarm import IPAMPool
 from api.types.usage import NetworkUsage, NodeUsage
-from manager.overview.datapaths import path_problems
+from manager.problems.datapaths import path_problems
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
 

@@ -29,9 +29,9 @@ from daemon.hostchecks import rules
 from daemon.hostchecks.loop import cgroup_memory
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
-from manager.overview.causes import grouped
-from manager.overview.errorrates import ErrorRates
-from manager.overview.problems import Observations, is_sound, judge
+from manager.problems.causes import grouped
+from manager.problems.errorrates import ErrorRates
+from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
 

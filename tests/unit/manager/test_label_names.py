@@ -14,7 +14,7 @@ from api.types.swarm import Mount, Placement, VolumeOptions
 from base.clock import NS
 from manager.cron import schedule as cron
 from manager.labels import names, validate, volumelabels
-from manager.overview.ignoredlabels import label_problems
+from manager.problems.ignoredlabels import label_problems
 from tests.support.manager_networks import fill, node, service
 from tests.support.manager_store import new_store
 from tests.unit.manager.swarm import Swarm, service_spec

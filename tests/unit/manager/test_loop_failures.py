@@ -24,7 +24,7 @@ from manager.dispatcher import networks
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.orchestrator import balance
 from manager.orchestrator import loop as orchestrator
-from manager.overview import problemlist, problems
+from manager.problems import problemlist, rules
 from manager.scheduler import loop as scheduler
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
@@ -67,7 +67,7 @@ async def reported(host: Host) -> list[str]:
         (scheduler, "decide", {}),
         (runs, "advanced", {"shoal.schedule": "@daily"}),
         (balance, "next_move", {"shoal.rebalance": "1"}),
-        (problems, "service_problems", {}),
+        (rules, "service_problems", {}),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from api.types.objects import NodeState, TaskState
 from api.types.overview import FAULT, WARNING, complete
 from base.clock import NS, parse_time
-from manager.overview.causes import grouped
-from manager.overview.problems import Observations, judge
-from manager.overview.starttimes import RETURN_NS, StartTimes
+from manager.problems.causes import grouped
+from manager.problems.rules import Observations, judge
+from manager.problems.starttimes import RETURN_NS, StartTimes
 from manager.spec.checks import node_problem, swarm_problem
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import NOW, NOW_S, changed, view

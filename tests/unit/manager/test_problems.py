@@ -16,7 +16,7 @@ from base.clock import NS
 from ca.certificates import create_root
 from manager.dispatcher import absences
 from manager.labels.dependson import hindrance
-from manager.overview.problems import Observations, is_sound, judge, of_service, with_reason
+from manager.problems.rules import Observations, is_sound, judge, of_service, with_reason
 from manager.store.memory import Memory
 from manager.store.view import View
 from tests.unit.manager import make

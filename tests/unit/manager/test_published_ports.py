@@ -6,7 +6,7 @@ import pytest
 
 from api.types.objects import NodeState
 from api.types.usage import NetworkUsage, NodeUsage
-from manager.overview.publishedports import port_problems
+from manager.problems.publishedports import port_problems
 from tests.support.manager_networks import fill, node, service
 from tests.support.manager_store import new_store
 

@@ -21,11 +21,11 @@ from api.types.usage import NodeUsage
 from base.atomicfile import write_durably
 from manager import operations as ops
 from manager.leadership import without_leader_problems
-from manager.overview.causes import grouped
-from manager.overview.errorrates import ErrorRates
-from manager.overview.nodehealth import NodeHealth
-from manager.overview.problems import Observations, Split, is_sound, judge, of_service
-from manager.overview.starttimes import StartTimes
+from manager.problems.causes import grouped
+from manager.problems.errorrates import ErrorRates
+from manager.problems.nodehealth import NodeHealth
+from manager.problems.rules import Observations, Split, is_sound, judge, of_service
+from manager.problems.starttimes import StartTimes
 from manager.store.store import Store
 from manager.store.watch import Changes, Watch
 

@@ -8,7 +8,7 @@ from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
 from api.wire.publishing import PREFIX
-from manager.overview.datapaths import listed
+from manager.problems.datapaths import listed
 from manager.spec.checks import service_problem
 from manager.store.view import View
 

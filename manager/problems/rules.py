@@ -27,14 +27,14 @@ from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
-from manager.overview import failures
-from manager.overview.alertproblems import alert_problems
-from manager.overview.datapaths import path_problems
-from manager.overview.failures import TOLERANCE_NS
-from manager.overview.hostfindings import host_problems
-from manager.overview.ignoredlabels import HINT, label_problems
-from manager.overview.localvolumes import moves, services_with_data
-from manager.overview.publishedports import port_problems
+from manager.problems import failures
+from manager.problems.alertproblems import alert_problems
+from manager.problems.datapaths import path_problems
+from manager.problems.failures import TOLERANCE_NS
+from manager.problems.hostfindings import host_problems
+from manager.problems.ignoredlabels import HINT, label_problems
+from manager.problems.localvolumes import moves, services_with_data
+from manager.problems.publishedports import port_problems
 from manager.spec import updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
