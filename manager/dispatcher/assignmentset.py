@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
+from api.types.mountsharing import is_persistent
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.secret import Dependency
 from base.clock import NS
@@ -166,7 +167,18 @@ class AssignmentSet:
             now[task_id] = before
             self._held.add(task_id)
         self._delayed, self.retry_s = delayed, min(waits_s, default=None)
+        if any(_gives_up_data(now[task_id], view) for task_id in self._held):
+            self._hold_starts(now)
         return now
+
+    def _hold_starts(self, tasks: dict[str, Task]) -> None:
+        """The node makes a new task wait for a stopping one on the same data, but it cannot know of an order to stop
+        that is held back. Until that is sent, tasks with data are prepared and not started."""
+        for task_id, task in tasks.items():
+            is_due = task.desired_state is TaskState.RUNNING and task.status.state < TaskState.STARTING
+            if is_due and task_id not in self._held and any(map(is_persistent, task.spec.container_spec.mounts)):
+                tasks[task_id] = replace(task, desired_state=TaskState.READY)
+                self._held.add(task_id)
 
     def _remaining_delay_s(self, task: Task, view: View) -> float:
         """The delay counts from the task's last change, so a new leader does not start it again. The service's current
@@ -181,6 +193,14 @@ def _up(view: View) -> Iterator[str]:
     for node in view.all(Node):
         if node.status.state is NodeState.READY:
             yield node.id
+
+
+def _gives_up_data(task: Task, view: View) -> bool:
+    """Whether the task writes to data that its service no longer mounts, so that another service may take it over."""
+    service = view.get(Service, task.service_id)
+    kept = {mount.source for mount in service.spec.task_template.container_spec.mounts} if service is not None else ()
+    written = (mount for mount in task.spec.container_spec.mounts if is_persistent(mount) and not mount.read_only)
+    return any(mount.source not in kept for mount in written)
 
 
 def _still_running(task: Task) -> Task:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument
 from api.types.mountsharing import is_persistent
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import Mount
 from base.clock import Clock
 from worker.exec.dependencies import filled
-from worker.exec.predecessors import Hold, LocalTask, hold_for
+from worker.exec.predecessors import Hold, LocalTask, hold_for, share_data
 
 
 class StartBarrier:
@@ -20,31 +22,52 @@ class StartBarrier:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._services: dict[str, dict[str, LocalTask]] = {}
-        """By service name and task ID. By name, because a service that is created again gets a new ID."""
+        self._tasks: dict[str, LocalTask] = {}
+        self._slots: dict[tuple[str, int], dict[str, None]] = {}
+        """Task IDs by service ID and slot."""
+        self._with_data: dict[str, None] = {}
+        """The IDs of the tasks with volumes or bind mounts. With both indexes, a task without data costs the same
+        however many tasks the node has."""
         self._strays: set[str] = set()
         self._changed = asyncio.Event()
 
     def track(self, task: Task, status: TaskStatus) -> None:
         """Record a task's current desired state and status."""
-        tasks = self._services.setdefault(task.service_name, {})
-        known = tasks.get(task.id)
-        since = known.stopping_since if known is not None else None
+        known = self._tasks.get(task.id) or self._add(task)
+        since = known.stopping_since
         if since is None and (task.desired_state > TaskState.RUNNING or status.state.terminal):
             since = self._clock.monotonic()
-        mounts = known.mounts if known is not None else _mounts(task)
-        started = status.state >= TaskState.STARTING or (known is not None and known.started)
-        tasks[task.id] = LocalTask(task, mounts, started, since)
-        if known is not None and known.stopping_since != since:
+        started = known.started or status.state >= TaskState.STARTING
+        self._tasks[task.id] = replace(known, task=task, started=started, stopping_since=since)
+        if started and not known.started and task.id in self._with_data:
+            self._note_sharing(task.id)
+        if known.stopping_since != since:
             self._notify()
+
+    def _add(self, task: Task) -> LocalTask:
+        local = LocalTask(task, _mounts(task), started=False)
+        self._slots.setdefault((task.service_id, task.slot), {})[task.id] = None
+        if any(map(is_persistent, local.mounts)):
+            self._with_data[task.id] = None
+        return local
+
+    def _note_sharing(self, task_id: str) -> None:
+        for other_id in self._with_data:
+            one, other = self._tasks[task_id], self._tasks[other_id]
+            if share_data(one, other):
+                self._tasks[task_id] = replace(one, shared_with=one.shared_with | {other.task.service_id})
+                self._tasks[other_id] = replace(other, shared_with=other.shared_with | {one.task.service_id})
 
     def release(self, task: Task) -> None:
         """The task's container is not running and will never start. Idempotent."""
-        tasks = self._services.get(task.service_name, {})
-        if tasks.pop(task.id, None) is not None:
-            if not tasks:
-                del self._services[task.service_name]
-            self._notify()
+        if self._tasks.pop(task.id, None) is None:
+            return
+        self._with_data.pop(task.id, None)
+        slot = (task.service_id, task.slot)
+        del self._slots[slot][task.id]
+        if not self._slots[slot]:
+            del self._slots[slot]
+        self._notify()
 
     def track_stray(self, container_id: str) -> None:
         """A container of an unknown task is stopping. It may be the predecessor of any task with persistent data."""
@@ -56,11 +79,13 @@ class StartBarrier:
 
     def hold(self, task: Task) -> Hold | None:
         """Why a tracked task must not start yet; None if it may."""
-        tasks = self._services[task.service_name]
-        if self._strays and any(map(is_persistent, tasks[task.id].mounts)):
-            return Hold(f"waiting for container {min(self._strays)[:12]} of an unknown task to stop")
-        others = [other for task_id, other in tasks.items() if task_id != task.id]
-        return hold_for(tasks[task.id], others, self._clock.monotonic())
+        related = self._slots[task.service_id, task.slot]
+        if task.id in self._with_data:
+            if self._strays:
+                return Hold(f"waiting for container {min(self._strays)[:12]} of an unknown task to stop")
+            related = related | self._with_data
+        others = [self._tasks[task_id] for task_id in related if task_id != task.id]
+        return hold_for(self._tasks[task.id], others, self._clock.monotonic())
 
     async def wait(self, task: Task) -> None:
         """Wait until the result of `hold` may have changed."""

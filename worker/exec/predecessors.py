@@ -3,16 +3,19 @@
 The managers cannot decide this alone. They count the tasks of a down node as stopped, so a node that comes back gets
 "stop the old task" and "start the new task" together. They also see an unhealthy task as failed while its container is
 still stopping, and they forget a removed service at once.
+
+Data is protected by its volume or path, not by the name of a service: a renamed service is another service on the same
+data.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
-from api.types.mountsharing import shared_mount
+from api.types.mountsharing import is_persistent, is_system_path, shared_mount
 from api.types.objects import Task, TaskState
 from api.types.swarm import Mount
 
@@ -29,6 +32,12 @@ class LocalTask(msgspec.Struct, frozen=True):
     started: bool
     stopping_since: float | None = None
     """Monotonic seconds; None while the task is meant to run."""
+    shared_with: frozenset[str] = frozenset()
+    """The IDs of the services whose tasks have used its data while both were meant to run."""
+
+    @property
+    def is_active(self) -> bool:
+        return self.started and self.stopping_since is None
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -37,34 +46,59 @@ class Hold(msgspec.Struct, frozen=True):
     """Monotonic seconds; None if there is no time limit."""
 
 
-def hold_for(new: LocalTask, others: Collection[LocalTask], now: float) -> Hold | None:
-    """Why `new` must not start yet; None if it may. `others`: the other tasks with the same service name."""
-    for old in [each for each in others if each.stopping_since is not None or each.task.slot == new.task.slot]:
-        if (hold := _hold(new, old, others)) is not None and (hold.until is None or now < hold.until):
+def written_data(mounts: Iterable[Mount]) -> list[Mount]:
+    """The mounts through which a task writes data that outlives it. A socket or a device holds no such data."""
+    persistent = (mount for mount in mounts if is_persistent(mount) and not mount.read_only)
+    return [mount for mount in persistent if mount.type == "volume" or not is_system_path(mount.source)]
+
+
+def hold_for(new: LocalTask, others: Iterable[LocalTask], now: float) -> Hold | None:
+    """Why `new` must not start yet; None if it may. `others`: at least those of its service, and those with data."""
+    for old in others:
+        hold = _hold_in_slot(new, old) if _same_slot(new.task, old.task) else _hold_for_data(new, old)
+        if hold is not None and (hold.until is None or now < hold.until):
             return hold
     return None
 
 
-def _hold(new: LocalTask, old: LocalTask, others: Collection[LocalTask]) -> Hold | None:
-    same_slot = (old.task.service_id, old.task.slot) == (new.task.service_id, new.task.slot)
+def _same_slot(one: Task, other: Task) -> bool:
+    return (one.service_id, one.slot) == (other.service_id, other.slot)
+
+
+def _hold_in_slot(new: LocalTask, old: LocalTask) -> Hold | None:
     reason = f"waiting for task {old.task.id} to stop"
     if old.stopping_since is None:
         # The request to stop it is delayed until the load balancers have dropped it. Only started tasks count, and
         # those do not wait here, so two tasks cannot wait for each other.
-        return Hold(reason) if same_slot and new.task.stop_first and old.started and not new.started else None
+        return Hold(reason) if new.task.stop_first and old.started and not new.started else None
     shared = shared_mount(new.mounts, old.mounts)
-    if shared is not None and (same_slot or _takes_over(new, old, others)):
-        return Hold(f"{reason}: both use the {'volume' if shared.type == 'volume' else 'path'} {shared.source}")
-    if not same_slot:
-        return None
+    if shared is not None:
+        return _hold_for_mount(old, shared)
     if new.task.host_ports and old.task.host_ports:
         return Hold(f"{reason}: both publish ports on this node")
     return Hold(reason, until=old.stopping_since + STOP_WAIT_S)
 
 
-def _takes_over(new: LocalTask, old: LocalTask, others: Collection[LocalTask]) -> bool:
-    """Whether `new` replaces a task of another slot: the service was removed or scaled down, and then created or
-    scaled up again. If a running replica uses the same data, the service supports concurrent writers."""
-    running = (other for other in others if other.started and other.stopping_since is None)
-    concurrent = any(shared_mount(new.mounts, other.mounts) is not None for other in running)
-    return old.task.desired_state >= TaskState.REMOVE and not concurrent
+def _hold_for_data(new: LocalTask, old: LocalTask) -> Hold | None:
+    """For a task of another slot or service."""
+    if old.stopping_since is None:
+        return None
+    # The user runs these two side by side, so their programs support that. A web server must not stay down while a
+    # worker on the same volume finishes a long job.
+    if new.task.service_id in old.shared_with:
+        return None
+    shared = shared_mount(new.mounts, written_data(old.mounts))
+    return None if shared is None else _hold_for_mount(old, shared)
+
+
+def _hold_for_mount(old: LocalTask, mount: Mount) -> Hold:
+    kind = "volume" if mount.type == "volume" else "path"
+    return Hold(f"waiting for task {old.task.id} to stop: both use the {kind} {mount.source}")
+
+
+def share_data(one: LocalTask, other: LocalTask) -> bool:
+    """Whether the two are meant to run at once on the same data. The old and the new task of a slot do not count: they
+    overlap only during a `start-first` update."""
+    if not (one.is_active and other.is_active) or _same_slot(one.task, other.task):
+        return False
+    return shared_mount(one.mounts, other.mounts) is not None

@@ -20,6 +20,7 @@ from worker.exec.step import UNHEALTHY, Phase
 
 S = TaskState
 VOLUME = Mount(source="data", target="/data")
+RENAMED = {"service_id": "s2", "service_name": "pg"}
 
 
 def task(task_id, *mounts, **fields):
@@ -159,7 +160,9 @@ async def test_start_first_runs_both_tasks(node):
         assert await node.held("new") == ""
 
 
-@pytest.mark.parametrize("fields", [{"service_id": "s2"}, {"slot": 2}], ids=["created again", "scaled up again"])
+@pytest.mark.parametrize(
+    "fields", [{"service_id": "s2"}, {"slot": 2}, RENAMED], ids=["created again", "scaled up again", "renamed"]
+)
 async def test_a_removed_task_holds_back_the_next_user_of_its_volume(node, fields):
     async with node.daemon():
         await node.assign(task("old", VOLUME))
@@ -176,6 +179,47 @@ async def test_replicas_that_share_a_volume_do_not_wait_for_other_slots(node):
         await node.running("second")
         await node.assign(first, task("third", VOLUME, slot=3))
         assert await node.held("third") == ""
+
+
+async def test_a_renamed_service_waits_although_a_third_one_shares_the_volume(node):
+    async with node.daemon():
+        await node.assign(task("old", VOLUME), dump := task("dump", VOLUME, service_id="s3", service_name="dump"))
+        await node.running("old")
+        await node.running("dump")
+        await node.assign(dump, task("new", VOLUME, **RENAMED))
+        assert await node.held("new") == "waiting for task old to stop: both use the volume data"
+        await node.finish_stop("new")
+
+
+async def test_a_service_waits_for_a_stopping_task_whose_directory_it_takes_over(node):
+    async with node.daemon():
+        await node.assign(old := task("old", Mount(type="bind", source="/srv/db", target="/data")))
+        await node.running("old")
+        await node.assign(stopped(old), task("new", Mount(type="bind", source="/srv/db/pg", target="/pg"), **RENAMED))
+        assert await node.held("new") == "waiting for task old to stop: both use the path /srv/db/pg"
+        await node.finish_stop("new")
+
+
+async def test_services_that_share_a_volume_do_not_wait_for_each_other(node):
+    async with node.daemon():
+        await node.assign(worker := task("worker", VOLUME), web := task("web", VOLUME, **RENAMED))
+        await node.running("worker")
+        await node.running("web")
+        node.engine.exit("web", 1)
+        await node.until("web", lambda status: status.state is S.FAILED)
+        await node.assign(stopped(worker), stopped(web), task("web2", VOLUME, **RENAMED))
+        assert await node.held("web2") == ""
+
+
+@pytest.mark.parametrize(
+    "mount", [replace(VOLUME, read_only=True), Mount(type="bind", source="/run/docker.sock", target="/docker.sock")]
+)
+async def test_a_stopping_task_that_writes_no_data_holds_no_other_service(node, mount):
+    async with node.daemon():
+        await node.assign(old := task("old", mount))
+        await node.running("old")
+        await node.assign(stopped(old), task("new", replace(mount, read_only=False), **RENAMED))
+        assert await node.held("new") == ""
 
 
 async def test_a_container_of_an_unknown_task_holds_back_tasks_with_volumes(node):

@@ -1,0 +1,40 @@
+"""A task does not start on data whose last user has not been told to stop yet."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.objects import TaskState
+from api.types.swarm import ContainerSpec, Mount, TaskSpec
+from manager.dispatcher.assignmentset import AssignmentSet
+from manager.dispatcher.draining import HOLD_S, Draining
+from tests.support.manager_networks import service, task, told
+
+WITH_DATA = TaskSpec(container_spec=ContainerSpec(image="postgres", mounts=[Mount(source="data", target="/data")]))
+
+
+def desired(message):
+    return {task.id: task.desired_state for task in message.update_tasks}
+
+
+async def assignments(old, new):
+    """The service of the store mounts the volume. No node acknowledges anything, so the order to stop is held."""
+    store, state = await told(replace(old, spec=WITH_DATA), replace(new, spec=WITH_DATA))
+    stored = service()
+    store._memory.rows["services"].put(replace(stored, spec=replace(stored.spec, task_template=WITH_DATA)))
+    return store, AssignmentSet("n1", state, Draining(0.0), lambda: 0)
+
+
+async def test_a_renamed_service_starts_with_the_order_to_stop_its_predecessor():
+    old = replace(task("old", "10.1.0.3", desired_state=TaskState.REMOVE), service_id="removed")
+    store, orders = await assignments(old, task("new", "10.1.0.4", state=TaskState.ASSIGNED))
+    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.READY}
+    assert orders.next(store.view(), 101.0) == []
+    (message,) = orders.next(store.view(), 100.0 + HOLD_S)
+    assert desired(message) == {"old": TaskState.REMOVE, "new": TaskState.RUNNING}
+
+
+async def test_a_service_that_keeps_its_volume_delays_no_other_task():
+    old = replace(task("old", "10.1.0.3", desired_state=TaskState.SHUTDOWN), slot=2)
+    store, orders = await assignments(old, task("new", "10.1.0.4", state=TaskState.ASSIGNED))
+    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.RUNNING}
