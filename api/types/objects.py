@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from api.types.base import Record
 from api.types.genericresource import GenericResource
-from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
+from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
 from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
 from api.types.wireguard import PORT as WIREGUARD_PORT
@@ -353,6 +353,8 @@ class Service(Record, frozen=True, kw_only=True):
     spec_unchanged_since: int = 0
     """A version of the service with the current spec. An update may name any version from this one on, so that writes
     of the fields above do not make it fail as out of sequence. 0: it must name the current version."""
+    newest_build: PinnedImage | None = None
+    """The newest build that it has been pinned to. If its spec has another one, it was rolled back from this build."""
 
 
 class TaskStatus(Record, frozen=True, kw_only=True):
