@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from api.types.mountsharing import is_persistent, is_system_path, shared_mount
-from api.types.objects import Task, TaskState
+from api.types.objects import Task
 from api.types.swarm import Mount
 
 STOP_WAIT_S: Final = 60.0
