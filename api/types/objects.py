@@ -330,6 +330,13 @@ class ScheduleStatus(Record, frozen=True, kw_only=True):
     """The current or last run."""
 
 
+class Relabeling(Record, frozen=True, kw_only=True):
+    """Tasks whose protection has changed since they were created (`manager.spec.protection`)."""
+
+    task_ids: list[str]
+    labels: dict[str, str]
+
+
 class Service(Record, frozen=True, kw_only=True):
     id: str
     meta: Meta = Meta()
@@ -355,6 +362,7 @@ class Service(Record, frozen=True, kw_only=True):
     of the fields above do not make it fail as out of sequence. 0: it must name the current version."""
     newest_build: PinnedImage | None = None
     """The newest build that it has been pinned to. If its spec has another one, it was rolled back from this build."""
+    relabelings: list[Relabeling] = []
 
 
 class TaskStatus(Record, frozen=True, kw_only=True):
