@@ -21,9 +21,8 @@ RULES = {
     "cli/swarm/deploy/* cli/swarm/oneoff/* manager/stacks/* examples/*": "*/test_deploy*",
     "worker/engine/networks/* manager/allocator/*": "integration/networks/* e2e/networking/* kernel/test_e[ns][cp]*",
     "worker/engine/build* worker/engine/remotecache/*": "integration/builds/* differential/test_*cache*",
-    "worker/engine/images/* worker/engine/registry/* worker/distribution/* manager/images/* daemon/swarm/image*": (
-        "e2e/images/* */test_image_distribution.py */test_service_images.py */test_platforms.py"
-    ),
+    "worker/engine/images/* worker/engine/registry/* worker/distribution/* manager/images/* daemon/swarm/image* "
+    "base/http/*": ("e2e/images/* */test_image_distribution.py */test_service_images.py */test_platforms.py"),
     "worker/engine/containers/* worker/engine/database/* worker/engine/files/*": "e2e/engine/* */test_disk_limits.py",
     "worker/engine/runtime/* worker/engine/syscalls/* */rootfs/*": "integration/runtime/* kernel/* arm64/*",
     "worker/engine/plugin*": "e2e/plugin/*",

@@ -8,9 +8,9 @@ from aiohttp import web
 from yarl import URL
 
 from api.types.auth import AuthConfig
+from base.http.urls import same_origin
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.urls import same_origin
 
 
 @pytest.mark.parametrize(

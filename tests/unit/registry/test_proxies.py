@@ -9,10 +9,10 @@ import pytest
 from aiohttp import web
 from yarl import URL
 
+from base.http.noproxy import excepted
 from worker.engine.builder.downloads import requested
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.noproxy import excepted
 
 
 class Server:

@@ -13,12 +13,12 @@ import msgspec
 from yarl import URL
 
 from api.errors import InvalidArgument, Upstream
+from base.http import proxies
+from base.http.urls import exact
 from base.offload import Pool
 from base.tlsclient import system_context
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.registry import proxies
 from worker.engine.registry.responses import no_connection
-from worker.engine.registry.urls import exact
 
 _CHUNK = 1 << 20
 _AS_IT_IS = {"Accept-Encoding": "identity"}

@@ -22,16 +22,16 @@ from yarl import URL
 
 from api.errors import Unauthorized, Upstream
 from api.types.auth import AuthConfig
+from base.http import proxies
+from base.http.urls import same_origin, with_digest
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import ACCEPTED
-from worker.engine.registry import proxies
 from worker.engine.registry.authorization import Authorization, Scopes
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.retry import patiently
-from worker.engine.registry.urls import same_origin, with_digest
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)

@@ -13,11 +13,11 @@ import msgspec
 from yarl import URL
 
 from api.errors import NotFound, ShoalError, Unauthorized, Upstream
+from base.http.urls import exact
 from base.text import whole
 from worker.engine.files import limits
 from worker.engine.images.reference import Reference
 from worker.engine.registry.decoding import decode_json
-from worker.engine.registry.urls import exact
 
 
 class RegistryError(Upstream):

@@ -20,9 +20,9 @@ import msgspec
 from yarl import URL
 
 from api.errors import Upstream
+from base.http import proxies
 from base.tlsclient import system_context
 from worker.engine.files import limits
-from worker.engine.registry import proxies
 from worker.engine.registry.client import silence
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.decoding import decode_json

@@ -12,9 +12,9 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
-from worker.engine.registry import socks
-from worker.engine.registry.noproxy import excepted
-from worker.engine.registry.urls import exact
+from base.http import socks
+from base.http.noproxy import excepted
+from base.http.urls import exact
 
 _SOCKS = ("socks5", "socks5h")
 _SOCKS_PORT = 1080
