@@ -163,7 +163,8 @@ class Manager:
     @property
     def alerts(self) -> AlertsApi:
         """Raises Unavailable until `run` has come so far."""
-        return AlertsApi(self.store, self._running().link, self._identity.node_id, bool(self.raft.status().leader_id))
+        parts, has_leader = self._running(), bool(self.raft.status().leader_id)
+        return AlertsApi(self.store, parts.link, self._identity.node_id, has_leader, parts.quorum_mailboxes)
 
     @property
     def raft(self) -> RaftNode:
@@ -400,6 +401,7 @@ class Manager:
             node_health,
             overview_watch,
             problem_list,
+            QuorumMailboxes(self.store, self._config.state_dir / QUORUM_ALERTS),
             tunnels,
             volumes,
         )
@@ -445,7 +447,7 @@ class Manager:
                 parts.dispatcher.nodes_have,
             ).run(),
             "alerts": lambda: Notifier(
-                self.store, self._identity.node_id, LeaderMailboxes(self.store, parts.problem_list)
+                self.store, self._identity.node_id, parts.problem_list, LeaderMailboxes(self.store)
             ).run(),
             "alert-heartbeats": lambda: heartbeats(self.store, parts.link.read_barrier),
             "wireguard": lambda: WireGuardLoop(self.store).run(),
@@ -468,7 +470,9 @@ class Manager:
             ),
             "node-health": parts.node_health.run,
             "problems": parts.problem_list.run,
-            "quorum-alerts": lambda: self._report_lost_quorum(parts.problem_list),
+            "quorum-alerts": Notifier(
+                self.store, self._identity.node_id, parts.problem_list, parts.quorum_mailboxes
+            ).run,
             "overview": parts.overview_watch.run,
             "ready": lambda: self._say_when_ready(ready, new),
         }
@@ -489,10 +493,6 @@ class Manager:
                 log.info("this manager was removed from the swarm's managers")
                 return
             raise next(error for error in group_error.exceptions if not isinstance(error, _Removed)) from group_error
-
-    async def _report_lost_quorum(self, problem_list: ProblemList) -> None:
-        mailboxes = QuorumMailboxes(self.store, problem_list, self._config.state_dir / QUORUM_ALERTS)
-        await Notifier(self.store, self._identity.node_id, mailboxes).run()
 
     async def _prepare(self, raft: RaftNode) -> None:
         """A new leader's first act: of a new swarm, write the first objects."""
@@ -573,6 +573,7 @@ class _Parts(msgspec.Struct, frozen=True):
     node_health: NodeHealth
     overview_watch: OverviewWatch
     problem_list: ProblemList
+    quorum_mailboxes: QuorumMailboxes
     tunnels: Tunnels
     volumes: VolumeController
 

@@ -43,7 +43,7 @@ class Message(Api, kw_only=True):
     text: str = ""
     problems: list[Problem] = []
     ended: dict[str, str] = {}
-    """Of a resolution, by key. A new leader does not know the end of a problem that it has never seen."""
+    """Of a resolution, by key. A manager does not know the end of a problem from before its start."""
 
 
 class Incident(Record, frozen=True, kw_only=True):
@@ -52,7 +52,7 @@ class Incident(Record, frozen=True, kw_only=True):
     problem: Problem
     """Without why, hint and consequences."""
     related: list[str] = []
-    """The keys of the same object's other faults that belong to it."""
+    """Only managers of 0.3 use it."""
     sent_at: int = 0
 
 
@@ -64,6 +64,8 @@ class Mailbox(Record, frozen=True, kw_only=True):
     error: str = ""
     """Why the last delivery failed. Has no part of the destination."""
     delivered_at: int = 0
+    delivered_title: str = ""
+    """Of the last message that arrived."""
 
 
 class AlertReceiver(Record, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 
 from api.errors import Conflict
 from api.types.alerts import (
@@ -10,7 +11,6 @@ from api.types.alerts import (
     AlertReceiver,
     AlertsReport,
     DeliveryResult,
-    Destination,
     Message,
     ReceiverBody,
     ReceiverView,
@@ -22,7 +22,7 @@ from api.types.levels import ALERTS_LEVEL, Need
 from base.clock import NS, rfc3339nano
 from manager import operations as ops
 from manager.alerts import decide, senders, validate
-from manager.alerts.loop import origin_of
+from manager.alerts.loop import Mailboxes, origin_of
 from manager.alerts.mutations import find_receiver
 from manager.controlapi.control import Leader
 from manager.controlapi.featurelevel import check_level
@@ -33,7 +33,9 @@ from manager.store.store import Store
 class AlertsApi:
     """Satisfies `api.server.routers.alerts.AlertsBackend`."""
 
-    def __init__(self, store: Store, leader: Leader, node_id: str, has_leader: bool) -> None:
+    def __init__(self, store: Store, leader: Leader, node_id: str, has_leader: bool, own: Mailboxes) -> None:
+        """`own`: the mailboxes that this manager uses without a leader."""
+        self._own = own
         self._store, self._leader, self._node_id, self._has_leader = store, leader, node_id, has_leader
 
     async def _execute(self, operation: ops.Operation) -> None:
@@ -72,22 +74,23 @@ class AlertsApi:
             delay_seconds=settings.delay_s,
             heartbeat_seconds=settings.heartbeat_s if settings.heartbeat is not None else 0,
             heartbeat_error=settings.heartbeat_error,
-            receivers=[
-                ReceiverView(
-                    name=each.id,
-                    type=each.destination.type,
-                    open=[incident.problem.key for incident in each.mailbox.open],
-                    queued=len(each.mailbox.queue),
-                    last_delivery=_time(each.mailbox.delivered_at),
-                    error=each.mailbox.error,
-                )
-                for each in view.all(AlertReceiver)
-            ],
+            receivers=[self._view_of(receiver) for receiver in view.all(AlertReceiver)],
             silences=[
                 SilenceView(target=each.target, until=_time(each.until), comment=each.comment)
                 for each in settings.silences
                 if each.until > now
             ],
+        )
+
+    def _view_of(self, receiver: AlertReceiver) -> ReceiverView:
+        shared, own = receiver.mailbox, self._own.get(receiver)
+        return ReceiverView(
+            name=receiver.id,
+            type=receiver.destination.type,
+            open=list(dict.fromkeys(incident.problem.key for incident in shared.open + own.open)),
+            queued=len(shared.queue + own.queue),
+            last_delivery=_time(max(shared.delivered_at, own.delivered_at)),
+            error=shared.error or (own.error if own.queue else ""),
         )
 
     async def test(self, name: str) -> list[DeliveryResult]:
@@ -96,17 +99,26 @@ class AlertsApi:
         view = self._store.view()
         message = decide.new_message(TEST, [], origin_of(view, self._node_id), self._store.clock.now_ns())
         receivers = [find_receiver(view, name)] if name else view.all(AlertReceiver)
-        attempts = [_attempt(each.id, each.destination, message) for each in receivers]
+        attempts = [self._test(receiver, message) for receiver in receivers]
         if not name and (heartbeat := settings_of(view).heartbeat) is not None:
-            attempts.append(_attempt("heartbeat", heartbeat, None))
+            attempts.append(_attempt("heartbeat", senders.beat(heartbeat)))
         if not attempts:
             raise Conflict("there is no receiver to test: shoal alerts add creates one")
         return await asyncio.gather(*attempts)
 
+    async def _test(self, receiver: AlertReceiver, message: Message) -> DeliveryResult:
+        result = await _attempt(receiver.id, senders.send(receiver.destination, message))
+        state = self._view_of(receiver)
+        # The test bypasses the queue, and the leader may have another path to the receiver.
+        if not result.error and state.queued and state.error:
+            error = f"the test arrived, but the queue is stuck with {state.queued} waiting: {state.error}"
+            return DeliveryResult(name=receiver.id, error=error)
+        return result
 
-async def _attempt(name: str, destination: Destination, message: Message | None) -> DeliveryResult:
+
+async def _attempt(name: str, sending: Awaitable[str | None]) -> DeliveryResult:
     try:
-        error = await (senders.beat(destination) if message is None else senders.send(destination, message))
+        error = await sending
     except senders.DeliveryError as failure:
         error = str(failure)
     return DeliveryResult(name=name, error=error or "")

@@ -1,17 +1,20 @@
 """Which faults and resolutions a receiver gets, and when. Pure.
 
-Invariant: an incident is opened or closed in the same change of a mailbox that queues its message. So a new leader
-neither repeats nor forgets one.
+A receiver's mailbox has the set of open faults: those of which it was told. A message is due when a fault outside that
+set has lasted for the delay, or an open one was last sent a day ago. Causes only arrange the text.
+
+Invariant: a fault is opened or closed in the same change of a mailbox that queues its message. So a new leader neither
+repeats nor forgets one.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
 from api.types.objects import Service
@@ -19,22 +22,18 @@ from api.types.overview import FAULT, Problem, ProblemEntry, flattened
 from api.types.stacks import STACK_LABEL
 from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
-from manager.spec.checks import check_of
+from manager.problems.starttimes import StartTimes
+from manager.spec.checks import Entry, check_of, damage_first, key
 from manager.store.view import View
 
-UNSEEN_NS: Final = 45 * NS
-"""A new leader needs this long to be sure that a fault which it has never seen is gone."""
-RELATED_NS: Final = 10 * 60 * NS
-"""For this long after a message, further faults of the same cause and object belong to its incident."""
-PROBLEMS_MAX: Final = 30
-"""In one message; likewise the consequences of one problem."""
+REPEAT_NS: Final = 24 * 3600 * NS
+PROBLEMS_MAX: Final = 60
+"""In one message, with their consequences."""
 TEXT_MAX: Final = 500
-OPEN_MAX: Final = 500
-"""Further faults wait for the resolution of others."""
+OPEN_MAX: Final = 1000
+"""Limits the size of a Raft entry. Further causes wait for the resolution of others."""
 QUEUE_MAX, QUEUE_BYTES = 50, 400_000
 """Beyond either, the oldest messages are dropped."""
-
-Entry = TypeVar("Entry", bound=ProblemEntry)
 
 
 class Origin(NamedTuple):
@@ -42,102 +41,46 @@ class Origin(NamedTuple):
     manager: str
 
 
-class Timers:
-    """How long each fault has lasted, and since when each problem is gone. Only in a manager's memory."""
+def unsilenced(view: View, silences: Iterable[Silence], problems: Sequence[Problem], now: int) -> list[Problem]:
+    """The faults that may be sent now. The silence of a cause also covers its consequences."""
+    targets = {silence.target for silence in silences if now < silence.until}
 
-    def __init__(self, now: int) -> None:
-        self.faults: list[Problem] = []
-        self._began = self._looked = now
-        self._lasted: dict[str, int] = {}
-        """Gaps do not count, and only a long one starts the count again: a fault that comes and goes is sent too."""
-        self._fault_seen: dict[str, int] = {}
-        self._seen: dict[str, int] = {}
+    def is_sent(problem: ProblemEntry) -> bool:
+        service = view.get(Service, problem.id) if problem.kind == "service" else None
+        stack = service.spec.labels.get(STACK_LABEL) if service is not None else None
+        names = (ALL, problem.key, check_of(problem), key(check_of(problem), problem.name), problem.name, stack)
+        return problem.severity == FAULT and targets.isdisjoint(names)
 
-    def look(self, problems: Sequence[Problem], delay_ns: int, now: int) -> None:
-        elapsed, before = max(now - self._looked, 0), {each.key for each in self.faults}
-        self._looked, self.faults = now, [each for each in problems if each.severity == FAULT]
-        for fault in self.faults:
-            own = self._lasted.get(fault.key, 0) + (elapsed if fault.key in before else 0)
-            self._lasted[fault.key] = max([own, *(self._lasted.pop(each.key, 0) for each in fault.consequences)])
-            self._fault_seen[fault.key] = now
-        self._fault_seen = {key: at for key, at in self._fault_seen.items() if now - at <= 2 * delay_ns}
-        self._lasted = {key: lasted for key, lasted in self._lasted.items() if key in self._fault_seen}
-        kept = {key: at for key, at in self._seen.items() if now - at <= 4 * delay_ns + UNSEEN_NS}
-        self._seen = kept | {each.key: now for each in flattened(problems)}
-
-    def lasted(self, key: str) -> int:
-        return self._lasted.get(key, 0)
-
-    def ended(self, keys: Iterable[str]) -> str:
-        """When one of them was last seen; empty if that is unknown."""
-        seen = [self._seen[key] for key in keys if key in self._seen]
-        return rfc3339nano(max(seen) - max(seen) % NS) if seen else ""
-
-    def gone(self, key: str) -> int:
-        """Negative while the problem exists, also as a warning or a consequence, and while that is not known."""
-        seen = self._seen.get(key, self._began + UNSEEN_NS)
-        return -1 if seen == self._looked else self._looked - seen
-
-
-def is_silenced(view: View, silences: Iterable[Silence], problem: ProblemEntry, now: int) -> bool:
-    service = view.get(Service, problem.id) if problem.kind == "service" else None
-    stack = service.spec.labels.get(STACK_LABEL) if service is not None else None
-    names = (ALL, problem.key, check_of(problem), problem.name, stack)
-    return any(now < each.until and each.target in names for each in silences)
+    return [replace(root, consequences=list(filter(is_sent, root.consequences))) for root in problems if is_sent(root)]
 
 
 def planned(
-    mailbox: Mailbox, timers: Timers, wanted: Callable[[Problem], bool], origin: Origin, delay_ns: int, now: int
+    mailbox: Mailbox, faults: Sequence[Problem], times: StartTimes, origin: Origin, delay_ns: int, now: int
 ) -> Mailbox:
-    """The mailbox with the messages that are due. What is half-way due is sent along, so that one event gives one
-    message.
+    """The mailbox with the messages that are due. `faults`: from `unsilenced`."""
+    incidents = {incident.problem.key: incident for incident in mailbox.open}
+    messages = []
 
-    Args:
-        wanted: false for a fault that this receiver must not get now. Resolutions are always sent.
-    """
-    incidents = [_with_related(each, timers, delay_ns, now) for each in mailbox.open]
-    gone = {each.problem.key: min(map(timers.gone, _keys(each))) for each in incidents}
-    resolved, ends = [], {each.problem.key: timers.ended(_keys(each)) for each in incidents}
-    if any(time >= 2 * delay_ns for time in gone.values()):
-        resolved = [each.problem for each in incidents if gone[each.problem.key] >= delay_ns]
-        incidents = [each for each in incidents if gone[each.problem.key] < delay_ns]
+    # Faults that ended at about the same time share a resolution.
+    if any(times.gone_ns(name) >= 2 * delay_ns for name in incidents):
+        resolved = [incidents.pop(name).problem for name in list(incidents) if times.gone_ns(name) >= delay_ns]
+        for message in _messages(RESOLVED, resolved, origin, now):
+            ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
+            messages.append(replace(message, ended={name: end for name, end in ends.items() if end}))
 
-    known = {key for each in incidents for key in _keys(each)}
-    new = [each for each in timers.faults if each.key not in known and wanted(each)]
-    due = any(timers.lasted(each.key) >= delay_ns for each in new)
-    new = [each for each in new if due and timers.lasted(each.key) >= delay_ns // 2][: OPEN_MAX - len(incidents)]
-    for fault in new:
-        summary = replace(_shortened(fault), why="", hint="", consequences=[])
-        incidents.append(Incident(problem=summary, related=_same_object(fault)[1:], sent_at=now))
+    # What is not yet due is sent along, so that one event gives one message.
+    known = {name for name, incident in incidents.items() if now - incident.sent_at < REPEAT_NS}
+    if any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
+        firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
+        firing = firing[: max(OPEN_MAX - len(known), 0)]
+        for fault in flattened(firing):
+            summary = replace(Problem(**asdict(_shortened(fault))), why="", hint="", consequences=[])
+            incidents[fault.key] = Incident(problem=summary, sent_at=now)
+        messages += _messages(FIRING, firing, origin, now)
 
-    firing = [
-        replace(_shortened(each), consequences=[_shortened(one) for one in each.consequences[:PROBLEMS_MAX]])
-        for each in new
-    ]
-    messages = [
-        replace(message, ended={each.key: ends[each.key] for each in message.problems if ends[each.key]})
-        for message in _messages(RESOLVED, resolved, origin, now)
-    ]
-    messages += _messages(FIRING, firing, origin, now)
-    return replace(mailbox, open=incidents, queue=_bounded(mailbox.queue + messages) if messages else mailbox.queue)
-
-
-def _keys(incident: Incident) -> list[str]:
-    return [incident.problem.key, *incident.related]
-
-
-def _same_object(fault: Problem) -> list[str]:
-    return [each.key for each in flattened([fault]) if each.id == fault.id and each.severity == FAULT]
-
-
-def _with_related(incident: Incident, timers: Timers, delay_ns: int, now: int) -> Incident:
-    """A site that is down, and the crash loop that is found a minute later, are one incident."""
-    keys = _keys(incident)
-    related = [key for key in incident.related if timers.gone(key) < 4 * delay_ns]
-    for fault in timers.faults if now - incident.sent_at < RELATED_NS else ():
-        if fault.id == incident.problem.id and not set(group := _same_object(fault)).isdisjoint(keys):
-            related += [key for key in group if key != incident.problem.key and key not in related]
-    return replace(incident, related=related)
+    if not messages:
+        return mailbox
+    return replace(mailbox, open=list(incidents.values()), queue=_bounded(mailbox.queue + messages))
 
 
 def _shortened(problem: Entry) -> Entry:
@@ -147,16 +90,20 @@ def _shortened(problem: Entry) -> Entry:
 
 
 def _messages(status: str, problems: list[Problem], origin: Origin, now: int) -> list[Message]:
+    """A cause with too many consequences for one message is repeated in the next."""
     parts: list[list[Problem]] = []
-    for problem in problems:
-        if not parts or len(flattened([*parts[-1], problem])) > 2 * PROBLEMS_MAX:
-            parts.append([])
-        parts[-1].append(problem)
+    for root in problems:
+        consequences = [_shortened(consequence) for consequence in damage_first(root.consequences)]
+        for start in range(0, max(len(consequences), 1), PROBLEMS_MAX):
+            group = replace(_shortened(root), consequences=consequences[start : start + PROBLEMS_MAX])
+            if not parts or len(flattened([*parts[-1], group])) > PROBLEMS_MAX:
+                parts.append([])
+            parts[-1].append(group)
     return [new_message(status, part, origin, now) for part in parts]
 
 
 def new_message(status: str, problems: list[Problem], origin: Origin, now: int) -> Message:
-    content = f"{origin} {now} {status} {[each.key for each in problems]}"
+    content = f"{origin} {now} {status} {[problem.key for problem in flattened(problems)]}"
     return Message(
         id=hashlib.sha256(content.encode()).hexdigest()[:24],
         status=status,
@@ -174,7 +121,10 @@ def _bounded(queue: list[Message]) -> list[Message]:
     return queue
 
 
-def delivered(mailbox: Mailbox, message: Message, error: str, now: int) -> Mailbox:
+def without(mailbox: Mailbox, message: Message) -> Mailbox:
+    return replace(mailbox, queue=[queued for queued in mailbox.queue if queued.id != message.id])
+
+
+def delivered(mailbox: Mailbox, message: Message, title: str, error: str, now: int) -> Mailbox:
     """`error`: about recipients that did not get it."""
-    queue = [each for each in mailbox.queue if each.id != message.id]
-    return replace(mailbox, queue=queue, error=error, delivered_at=now)
+    return replace(without(mailbox, message), error=error, delivered_at=now, delivered_title=title)

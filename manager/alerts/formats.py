@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import html
 import re
 from datetime import datetime
 from email.message import EmailMessage
@@ -14,11 +15,13 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.alerts import FIRING, RESOLVED, TEST, Destination, Message
-from api.types.overview import ProblemEntry
+from api.types.overview import ProblemEntry, complete, flattened
+from manager.spec.checks import DAMAGE, check_of, damage_first
 
-TITLE_MAX: Final = 200
-CHAT_BYTES: Final = 3500
-"""ntfy turns more than 4,096 bytes into an attachment, and Slack splits a longer text."""
+TITLE_MAX: Final = 180
+CHAT_BYTES: Final = 2000
+"""Discord, which accepts Slack's format, refuses more characters. ntfy turns 4,096 bytes into an attachment."""
+_CUT: Final = "\n… shoal alerts lists all problems"
 _MENTION: Final = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
 _JSON: Final = {"Content-Type": "application/json"}
 
@@ -29,21 +32,28 @@ class Request(NamedTuple):
 
 
 def title(message: Message) -> str:
+    """The damage first, then the causes, as far as they fit."""
+    if message.title:
+        return message.title
     if message.status == TEST:
         return _line(f"[{message.swarm}] Test message")
-    more = f" (and {len(message.problems) - 1} more)" if len(message.problems) > 1 else ""
-    word = "Resolved" if message.status == RESOLVED else "Fault"
-    return _line(f"[{message.swarm}] {word}: {message.problems[0].what}")[: TITLE_MAX - len(more)] + more
+    damage = [problem for problem in damage_first(flattened(message.problems)) if check_of(problem) in DAMAGE]
+    first, *others = dict.fromkeys(problem.what for problem in [*damage, *message.problems])
+    heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
+    while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:
+        heading += f"; {others.pop(0)}"
+    return _line(f"{heading} (and {len(others)} more)" if others else heading)
 
 
-def text(message: Message) -> str:
+def text(message: Message, *, brief: bool = False) -> str:
+    """`brief`: without the reasons of consequences."""
     lines = ["This receiver gets the faults of the swarm.", ""] if message.status == TEST else []
-    for each in message.problems:
-        lines.append(f"Resolved: {each.what}" if message.status == RESOLVED else _sentence(each))
-        lines += [f"  - {_sentence(consequence)}" for consequence in each.consequences]
-        lines += [f"  Hint: {each.hint}"] if each.hint else []
-        lines.append(f"  Began: {_moment(each.since)}")
-        lines += [f"  Ended: {_moment(message.ended[each.key])}", ""] if each.key in message.ended else [""]
+    for problem in message.problems:
+        lines.append(f"Resolved: {problem.what}" if message.status == RESOLVED else _sentence(problem))
+        lines += [f"  - {entry.what if brief else _sentence(entry)}" for entry in problem.consequences]
+        lines += [f"  Hint: {problem.hint}"] if problem.hint else []
+        lines.append(f"  Began: {_moment(problem.since)}")
+        lines += [f"  Ended: {_moment(message.ended[problem.key])}", ""] if problem.key in message.ended else [""]
     return "\n".join(map(_line, [*lines, f"Reported by {message.manager} at {_moment(message.time)}"]))
 
 
@@ -59,11 +69,11 @@ def _line(value: str) -> str:
     return "".join(char if char.isprintable() else " " for char in value)
 
 
-def _cut(value: str) -> str:
-    data = value.encode()
-    if len(data) <= CHAT_BYTES:
-        return value
-    return data[:CHAT_BYTES].decode(errors="ignore") + "\n… shoal alerts lists all problems"
+def _fitted(full: str, brief: str) -> str:
+    for value in (full, brief):
+        if len(value.encode()) <= CHAT_BYTES:
+            return value
+    return brief.encode()[: CHAT_BYTES - len(_CUT.encode())].decode(errors="ignore") + _CUT
 
 
 def request(type_: str, message: Message) -> Request:
@@ -72,15 +82,20 @@ def request(type_: str, message: Message) -> Request:
         return _slack(message)
     if type_ == "ntfy":
         return _ntfy(message)
-    return Request(_JSON, msgspec.json.encode(replace(message, title=title(message), text=text(message))))
+    # Each key gets a resolution of its own, so a program finds each among the problems.
+    body = replace(message, title=title(message), text=text(message), problems=complete(message.problems))
+    return Request(_JSON, msgspec.json.encode(body))
 
 
 def _slack(message: Message) -> Request:
-    """Slack's links and mentions need `<`. Other chats with this format also act on a bare @channel."""
-    plain = _MENTION.sub("@\u200b", _cut(f"{title(message)}\n{text(message)}"))
-    escaped = plain.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
-    body = {"text": escaped, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
+    full, brief = (_escaped(f"{title(message)}\n{text(message, brief=brief)}") for brief in (False, True))
+    body = {"text": _fitted(full, brief), "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
     return Request(_JSON, msgspec.json.encode(body))
+
+
+def _escaped(value: str) -> str:
+    """Slack's links and mentions need `<`. Other chats with this format also act on a bare @channel."""
+    return html.escape(_MENTION.sub("@\u200b", value), quote=False)
 
 
 def _ntfy(message: Message) -> Request:
@@ -93,7 +108,7 @@ def _ntfy(message: Message) -> Request:
         "Priority": "high" if message.status == FIRING else "default",
         "Tags": "rotating_light" if message.status == FIRING else "white_check_mark",
     }
-    return Request(headers, _cut(text(message)).encode())
+    return Request(headers, _fitted(text(message), text(message, brief=True)).encode())
 
 
 def email(destination: Destination, message: Message) -> EmailMessage:

@@ -1,7 +1,7 @@
 """Sends faults and their resolutions.
 
 The leader keeps each receiver's mailbox in the Raft log. A manager without a leader can write nothing there, so every
-manager reports that one fault by itself, and keeps its mailboxes for it in a file.
+manager reports that fault and its consequences by itself, and keeps its mailboxes for them in a file.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from api.types.objects import Node
 from api.types.overview import Problem
 from base.atomicfile import write_durably
 from base.clock import NS, parse_time
-from manager.alerts import decide, senders
+from manager.alerts import decide, formats, senders
 from manager.alerts.senders import DeliveryError
 from manager.problems.alertproblems import settings_of
 from manager.problems.problemlist import ProblemList
@@ -38,7 +38,7 @@ QUORUM_ALERTS: Final = "alerts.json"
 LOOK_S: Final = 2.0
 RETRY_S, RETRY_MAX_S = 2.0, 60.0
 EXPIRY_NS: Final = 24 * 3600 * NS
-"""A message that a receiver still refuses then is dropped, so that it does not block later ones."""
+"""A message that has not arrived by then is dropped. Its faults are repeated if they are still open."""
 
 Change = Callable[[Mailbox], Mailbox]
 
@@ -48,14 +48,12 @@ class Mailboxes(Protocol):
 
     async def change(self, name: str, change: Change) -> None: ...
 
-    async def problems(self) -> list[Problem]:
-        """Those that are reported through these mailboxes."""
-        ...
+    def reports(self, problem: Problem) -> bool: ...
 
 
 class LeaderMailboxes:
-    def __init__(self, store: Store, problem_list: ProblemList) -> None:
-        self._store, self._problem_list = store, problem_list
+    def __init__(self, store: Store) -> None:
+        self._store = store
 
     def get(self, receiver: AlertReceiver) -> Mailbox:
         return receiver.mailbox
@@ -67,13 +65,13 @@ class LeaderMailboxes:
 
         await self._store.update(Component.MANAGER, put)
 
-    async def problems(self) -> list[Problem]:
-        return [each for each in await self._problem_list.look() if check_of(each) != "no-leader"]
+    def reports(self, problem: Problem) -> bool:
+        return check_of(problem) != "no-leader"
 
 
 class QuorumMailboxes:
-    def __init__(self, store: Store, problem_list: ProblemList, path: Path) -> None:
-        self._store, self._problem_list, self._path = store, problem_list, path
+    def __init__(self, store: Store, path: Path) -> None:
+        self._store, self._path = store, path
         self._writing = asyncio.Lock()
         self._mailboxes: dict[str, Mailbox] = {}
         with suppress(OSError, msgspec.DecodeError):  # at worst, one message is repeated or one resolution is missing
@@ -91,51 +89,44 @@ class QuorumMailboxes:
             except OSError as error:  # which may be why there is no quorum
                 log.warning("failed to save sent alerts path=%s reason=%s", self._path, error)
 
-    async def problems(self) -> list[Problem]:
-        found = [] if self._problem_list.leading() else await self._problem_list.look()
-        return [each for each in found if check_of(each) == "no-leader"]
+    def reports(self, problem: Problem) -> bool:
+        return check_of(problem) == "no-leader"
 
 
 def origin_of(view: View, node_id: str) -> decide.Origin:
     node = view.get(Node, node_id)
-    name = node.description.hostname if node is not None and node.description is not None else node_id
-    return decide.Origin(settings_of(view).name, name)
+    return decide.Origin(settings_of(view).name, node.shown_name if node is not None else node_id)
 
 
 class Notifier:
     """Each receiver gets its messages in order, and none waits for another receiver."""
 
-    def __init__(self, store: Store, node_id: str, mailboxes: Mailboxes) -> None:
-        self._store, self._node_id, self._mailboxes = store, node_id, mailboxes
+    def __init__(self, store: Store, node_id: str, problem_list: ProblemList, mailboxes: Mailboxes) -> None:
+        self._store, self._node_id, self._problem_list, self._mailboxes = store, node_id, problem_list, mailboxes
 
     async def run(self) -> None:
-        timers = decide.Timers(self._store.clock.now_ns())
         deliveries: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
                 await asyncio.sleep(LOOK_S)
                 if not self._store.view().all(AlertReceiver):
                     continue
-                await self._plan(timers)
+                await self._plan()
                 deliveries = {name: task for name, task in deliveries.items() if not task.done()}
                 for each in self._store.view().all(AlertReceiver):
                     if each.id not in deliveries and self._mailboxes.get(each).queue:
                         deliveries[each.id] = group.create_task(self._deliver(each.id), name=f"alerts {each.id}")
 
-    async def _plan(self, timers: decide.Timers) -> None:
-        problems = await self._mailboxes.problems()
+    async def _plan(self) -> None:
+        problems = list(filter(self._mailboxes.reports, await self._problem_list.look()))
         view, now = self._store.view(), self._store.clock.now_ns()
         settings = settings_of(view)
-        timers.look(problems, settings.delay_s * NS, now)
-
-        def wanted(name: str, fault: Problem) -> bool:
-            return fault.key != key("alerts", name) and not decide.is_silenced(view, settings.silences, fault, now)
-
+        faults = decide.unsilenced(view, settings.silences, problems, now)
         for receiver in view.all(AlertReceiver):
             plan = partial(
                 decide.planned,
-                timers=timers,
-                wanted=partial(wanted, receiver.id),
+                faults=[fault for fault in faults if fault.key != key("alerts", receiver.id)],
+                times=self._problem_list.start_times,
                 origin=origin_of(view, self._node_id),
                 delay_ns=settings.delay_s * NS,
                 now=now,
@@ -151,7 +142,7 @@ class Notifier:
         ):
             message = queue[0]
             try:
-                complaint = await senders.send(receiver.destination, message)
+                complaint = await senders.deliver(receiver.destination, message)
             except DeliveryError as error:
                 await self._failed(receiver, message, str(error))
                 await self._pause(receiver, pause_s)
@@ -159,7 +150,10 @@ class Notifier:
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, pause_s = self._store.clock.now_ns(), RETRY_S
-                await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
+                title = formats.title(message)
+                await self._record(
+                    name, partial(decide.delivered, message=message, title=title, error=complaint, now=now)
+                )
 
     async def _failed(self, receiver: AlertReceiver, message: Message, error: str) -> None:
         if error != self._mailboxes.get(receiver).error:
@@ -167,9 +161,7 @@ class Notifier:
             await self._record(receiver.id, lambda mailbox: replace(mailbox, error=error))
         if self._store.clock.now_ns() - parse_time(message.time) > EXPIRY_NS:
             log.error("dropping an alert receiver=%s id=%s reason=%s", receiver.id, message.id, error)
-            await self._record(
-                receiver.id, lambda box: replace(box, queue=[x for x in box.queue if x.id != message.id])
-            )
+            await self._record(receiver.id, partial(decide.without, message=message))
 
     async def _pause(self, receiver: AlertReceiver, seconds: float) -> None:
         """Ends early when the user corrects or removes the receiver."""

@@ -12,59 +12,85 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 import aiohttp
+from msgspec.structs import replace
 
 from api.types.alerts import Destination, Message
+from base.http import proxies
+from base.offload import Pool
+from base.tlsclient import client_context
 from manager.alerts import formats
 
 TIMEOUT_S: Final = 15.0
 SMTP_PORTS: Final = {"smtp": 587, "smtps": 465, "smtp+plain": 25}
 """By scheme: STARTTLS, TLS, and no encryption."""
+_THREADS: Final = Pool("alerts", 24)
+"""Of their own, because silent mail servers would hold up the daemon's other blocking work."""
 
 
 class DeliveryError(Exception):
     pass
 
 
+class Refused(DeliveryError):
+    """Sending the same message again would not help."""
+
+
+async def deliver(destination: Destination, message: Message) -> str:
+    """As `send`, but nothing in one message can block the later ones: if it is refused, its title is sent alone, and
+    then a fixed text. A receiver that refuses even that is broken, so the message can wait for its repair."""
+    bare = replace(message, problems=[], ended={})
+    for attempt in (message, replace(bare, title=formats.title(message))):
+        with suppress(Refused):
+            return await send(destination, attempt)
+    return await send(destination, replace(bare, title="A message was refused: shoal alerts lists the problems"))
+
+
 async def send(destination: Destination, message: Message) -> str:
     """Returns a complaint if only some recipients got the message. Raises DeliveryError."""
     if destination.type != "smtp":
-        await _request(destination, "POST", formats.request(destination.type, message))
+        _check(await request(destination, "POST", formats.request(destination.type, message)))
         return ""
     try:
         async with asyncio.timeout(4 * TIMEOUT_S):
-            return await asyncio.to_thread(_mail, destination, message)
+            return await _THREADS.run(_mail, destination, message)
     except (OSError, UnicodeError) as error:
-        raise DeliveryError(_described(error)) from None
+        permanent = isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500
+        raise (Refused if permanent else DeliveryError)(_described(error)) from None
 
 
 async def beat(destination: Destination) -> None:
     """Raises DeliveryError."""
-    await _request(destination, "GET", formats.Request({}, b""))
+    _check(await request(destination, "GET", formats.Request({}, b"")))
 
 
-async def _request(destination: Destination, method: str, request: formats.Request) -> None:
-    """Follows no redirect: the address is a credential, and a redirected POST loses its body."""
+def _check(status: int) -> None:
+    if not 200 <= status < 300:
+        permanent = 400 <= status < 500 and status not in (408, 429)
+        raise (Refused if permanent else DeliveryError)(f"the server responded with status {status}")
+
+
+async def request(destination: Destination, method: str, content: formats.Request) -> int:
+    """The response's status. Follows no redirect: the address is a credential, and a redirected POST loses its body."""
     try:
-        tls = await asyncio.to_thread(_tls, destination) if destination.url.startswith("https:") else True
+        tls = await _THREADS.run(_tls, destination) if destination.url.startswith("https:") else True
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), trust_env=True) as session,
+            proxies.session(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session,
             session.request(
                 method,
                 destination.url,
-                headers=request.headers,
-                data=request.body or None,
+                headers=content.headers,
+                data=content.body or None,
                 ssl=tls,
                 allow_redirects=False,
             ) as response,
         ):
-            if not 200 <= response.status < 300:
-                raise DeliveryError(f"the server responded with status {response.status}")
+            return response.status
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise DeliveryError(_described(error)) from None
 
 
 def _tls(destination: Destination) -> ssl.SSLContext:
-    return ssl.create_default_context(cadata=destination.ca_pem or None)
+    return client_context(destination.ca_pem or None)
 
 
 def _mail(destination: Destination, message: Message) -> str:
@@ -75,6 +101,9 @@ def _mail(destination: Destination, message: Message) -> str:
     else:
         server = smtplib.SMTP(host, port, here, timeout=TIMEOUT_S)
     with closing(server):
+        if "." not in here and server.sock is not None:  # RFC 5321 wants a qualified name or an address in the greeting
+            address = server.sock.getsockname()[0]
+            server.local_hostname = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
         if url.scheme == "smtp":
             server.ehlo_or_helo_if_needed()
             if not server.has_extn("starttls"):
@@ -97,7 +126,7 @@ def _described(error: BaseException) -> str:
         case smtplib.SMTPAuthenticationError():
             return f"the server refused the login with code {error.smtp_code}"
         case smtplib.SMTPRecipientsRefused():
-            return "the server refused all recipients"
+            return f"the server refused all recipients with code {max(code for code, _ in error.recipients.values())}"
         case smtplib.SMTPResponseException():
             return f"the server responded with code {error.smtp_code}"
         case ssl.SSLCertVerificationError():

@@ -10,7 +10,17 @@ from urllib.parse import SplitResult, unquote, urlsplit
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.alerts import ALL, TYPES, AlertSettings, Destination, ReceiverBody, SettingsBody, Silence, SilenceBody
+from api.types.alerts import (
+    ALL,
+    TYPES,
+    AlertReceiver,
+    AlertSettings,
+    Destination,
+    ReceiverBody,
+    SettingsBody,
+    Silence,
+    SilenceBody,
+)
 from api.types.objects import Node, Service
 from api.types.stacks import STACK_LABEL
 from base.clock import NS
@@ -100,10 +110,15 @@ def changed(settings: AlertSettings, body: SettingsBody) -> AlertSettings:
 
 def silence(view: View, body: SilenceBody, now: int) -> Silence:
     """A mistyped target would silence nothing, so it must exist."""
-    names = {ALL, *(node.description.hostname for node in view.all(Node) if node.description is not None)}
-    for service in view.all(Service):
-        names |= {service.spec.name, service.spec.labels.get(STACK_LABEL, ALL)}
-    if _text("target", body.target) not in names and body.target.partition("/")[0] not in CHECKS:
+    nodes, services = view.all(Node), view.all(Service)
+    names = {node.shown_name for node in nodes} | {service.spec.name for service in services}
+    stacks = {service.spec.labels.get(STACK_LABEL, ALL) for service in services}
+    ids = {node.id for node in nodes} | {service.id for service in services}
+    ids |= {receiver.id for receiver in view.all(AlertReceiver)}
+    check, _, rest = _text("target", body.target).partition("/")
+    # The keys of `label` name objects of any kind.
+    is_key = check in CHECKS and (not rest or rest in names or rest.partition("/")[0] in ids or check == "label")
+    if not is_key and body.target not in {ALL, *names, *stacks}:
         raise InvalidArgument(f"{body.target!r} is no node, stack, service, check or key of a problem, and not '{ALL}'")
     until = now + _seconds("duration", body.seconds, 1, SILENCE_MAX_S) * NS
     return Silence(target=body.target, until=until, comment=_text("comment", body.comment))

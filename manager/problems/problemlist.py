@@ -27,6 +27,7 @@ from manager.problems.nodehealth import NodeHealth
 from manager.problems.rules import Observations, Split, is_sound, judge, of_service
 from manager.problems.starttimes import StartTimes
 from manager.store.store import Store
+from manager.store.view import View
 from manager.store.watch import Changes, Watch
 
 log = logging.getLogger(__name__)
@@ -57,7 +58,7 @@ class ProblemList:
         self._node_health = node_health
         self._split = split
         self._path = path
-        self._start_times = StartTimes()
+        self.start_times = StartTimes()
         self._error_rates = ErrorRates()
         self._reports: dict[str, tuple[float, NodeUsage]] = {}
         """By node: its last report, and when it was fetched."""
@@ -68,7 +69,7 @@ class ProblemList:
     async def run(self) -> None:
         """Keep the reports and start times up to date until cancelled."""
         saved = await asyncio.to_thread(_load, self._path)
-        self._start_times.restore(saved, self._store.clock.now_ns())
+        self.start_times.restore(saved, self._store.clock.now_ns())
         async with self._store.watch(("services", "tasks")) as watch:
             self._watch, self._suspects = watch, {service.id for service in self._store.view().all(Service)}
             try:
@@ -78,13 +79,13 @@ class ProblemList:
                     await self._ask_leader()
                     self._error_rates.read(self._store.view(), self._usages(), self._store.clock.now_ns())
                     await self.look()
-                    if (times := dict(self._start_times.times)) != saved:
+                    if (times := dict(self.start_times.times)) != saved:
                         await asyncio.to_thread(_save, self._path, saved := times)
             finally:
                 self._watch = None
 
     async def get_times(self, operation: ops.GetProblemTimes) -> dict[str, int]:
-        return dict(self._start_times.times)
+        return dict(self.start_times.times)
 
     async def judge(self) -> list[Problem]:
         """All that is wrong now, with the newest reports of the nodes."""
@@ -99,7 +100,7 @@ class ProblemList:
     def _all(self) -> list[Problem]:
         view = self._store.view()
         found = judge(view, view.all(Service), self._observations(), self._store.clock.now_ns())
-        return grouped(view, self._stamped(found))
+        return self._listed(view, found)
 
     async def look(self) -> list[Problem]:
         """As `problems`, but cheap enough for every second: services without a change are judged once."""
@@ -113,10 +114,13 @@ class ProblemList:
                 found += of_service(view, service, now)
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        return grouped(view, self._stamped(judge(view, [], self._observations(), now) + found))
+        return self._listed(view, judge(view, [], self._observations(), now) + found)
 
-    def _stamped(self, problems: Iterable[Problem]) -> list[Problem]:
-        return self._start_times.stamped(problems, self._store.clock.now_ns())
+    def _listed(self, view: View, found: Iterable[Problem]) -> list[Problem]:
+        now = self._store.clock.now_ns()
+        problems = grouped(view, self.start_times.stamped(found, now))
+        self.start_times.count(problems, now)
+        return problems
 
     def leading(self) -> str:
         """The leading manager's node; "" without a leader."""
@@ -137,7 +141,7 @@ class ProblemList:
         with suppress(TimeoutError):
             async with asyncio.timeout(LEADER_S):
                 self._keep(await self._node_health.usages())
-                self._start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
+                self.start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
 
     def _keep(self, usages: ops.Usages) -> None:
         now, view = self._store.clock.monotonic(), self._store.view()
@@ -156,7 +160,7 @@ class ProblemList:
         usages = self._usages()
         errors = list(self._error_rates.problems(self._store.view(), self._store.clock.now_ns()))
         return Observations(
-            self.leading(), self._node_health.silent, usages, self._start_times.times, self._split(), errors
+            self.leading(), self._node_health.silent, usages, self.start_times.times, self._split(), errors
         )
 
 

@@ -1,4 +1,7 @@
-"""Since when each problem exists. Pure."""
+"""Since when each problem exists, how long it has been a fault, and since when it is gone. Pure.
+
+Every manager keeps these times, so a new leader continues where the old one stopped.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.overview import WARNING, Problem
+from api.types.overview import FAULT, WARNING, Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.spec.checks import CHECKS, check_of
 
@@ -15,6 +18,10 @@ RETURN_NS: Final = 60 * NS
 """A problem that returns within this time is the same problem."""
 GAP_NS: Final = 8 * NS
 """More than the time between two looks. After a gap, a grace period that has not ended begins again."""
+UNSEEN_NS: Final = 45 * NS
+"""A manager that has just started needs this long to be sure that a problem which it has never seen is gone."""
+ENDS_KEPT_NS: Final = 3 * 3600 * NS
+"""More than the longest wait for a resolution, which is twice the alerts' delay."""
 
 
 class StartTimes:
@@ -24,6 +31,13 @@ class StartTimes:
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
         self._restored: set[str] = set()
+        self._fault_ns: dict[str, int] = {}
+        self._fault_seen: dict[str, int] = {}
+        self._ends: dict[str, int] = {}
+        """When each problem was last in the list."""
+        self._looked = 0
+        self._watched_ns = 0
+        """For how long this manager has been looking."""
 
     def restore(self, times: Mapping[str, int], now: int) -> None:
         """Take the times from before a restart."""
@@ -40,6 +54,9 @@ class StartTimes:
 
     def stamped(self, problems: Iterable[Problem], now: int) -> list[Problem]:
         """The problems with their start times. One within the grace period of its check is a warning."""
+        # A clock that was ahead leaves times in the future, which would prolong every grace period.
+        for times in (self.times, self._seen, self._grace_began, self._fault_seen, self._ends):
+            times.update({key: now for key, time in times.items() if time > now})
         for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
             self._forget(key)
         found = []
@@ -54,6 +71,35 @@ class StartTimes:
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found
 
+    def count(self, problems: Iterable[Problem], now: int) -> None:
+        """Take the whole list, with the severities that grouping has given it."""
+        elapsed = min(max(now - self._looked, 0), GAP_NS) if self._looked else 0
+        self._fault_seen = {key: seen for key, seen in self._fault_seen.items() if now - seen <= RETURN_NS}
+        self._fault_ns = {key: self._fault_ns[key] for key in self._fault_seen}
+        self._ends = {key: end for key, end in self._ends.items() if now - end <= ENDS_KEPT_NS}
+        for problem in flattened(problems):
+            self._ends[problem.key] = now
+            if problem.severity == FAULT:
+                continues = self._fault_seen.get(problem.key) == self._looked
+                self._fault_ns[problem.key] = self.fault_ns(problem.key) + (elapsed if continues else 0)
+                self._fault_seen[problem.key] = now
+        self._looked = now
+        self._watched_ns += elapsed
+
+    def fault_ns(self, key: str) -> int:
+        """For how long the problem has been a fault. Short gaps do not count, and do not start the count again."""
+        return self._fault_ns.get(key, 0)
+
+    def gone_ns(self, key: str) -> int:
+        """0 while the problem exists, also as a warning, and while that is not known."""
+        if key in self._ends:
+            return self._looked - self._ends[key]
+        return max(self._watched_ns - UNSEEN_NS, 0)
+
+    def last_seen(self, key: str) -> str:
+        """Empty if this manager has not seen the problem."""
+        return rfc3339nano(self._ends[key] - self._ends[key] % NS) if key in self._ends else ""
+
     def _forget(self, key: str) -> None:
-        for each in (self.times, self._seen, self._grace_began):
-            each.pop(key, None)
+        for times in (self.times, self._seen, self._grace_began):
+            times.pop(key, None)

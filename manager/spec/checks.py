@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Iterable
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -59,10 +60,12 @@ CHECKS: Final = HOST_CHECKS | {
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
     "update": Check("updates", FAULT),
+    "update-stalled": Check("updates", FAULT),
     "crash-loop": Check("tasks", FAULT),
     "missing-tasks": Check("tasks", FAULT),
     "run-failed": Check("tasks", FAULT),
     "run-overdue": Check("tasks", FAULT),
+    "no-success": Check("tasks", FAULT),
     "eviction": Check("tasks", WARNING),
     "schedule": Check("tasks", FAULT),
     "volume-left": Check("volumes", WARNING),
@@ -73,10 +76,16 @@ CHECKS: Final = HOST_CHECKS | {
     "standby": Check("volumes", FAULT),
     "old-copy": Check("volumes", FAULT),
     "backup": Check("volumes", FAULT),
+    "no-backup": Check("volumes", FAULT),
     "backup-check": Check("volumes", FAULT),
     "backup-lock": Check("volumes", WARNING),
     "volume-notice": Check("disk", WARNING),
 }
+
+DAMAGE: Final = ("site-down", "route", "http-errors", "volume-lost", "no-success", "no-backup")
+"""The checks that say what users lose, the worst first. The others mostly say why."""
+
+Entry = TypeVar("Entry", bound=ProblemEntry)
 
 
 def key(check: str, *parts: str) -> str:
@@ -85,6 +94,13 @@ def key(check: str, *parts: str) -> str:
 
 def check_of(problem: ProblemEntry) -> str:
     return problem.key.partition("/")[0]
+
+
+def damage_first(problems: Iterable[Entry]) -> list[Entry]:
+    def rank(problem: Entry) -> int:
+        return DAMAGE.index(check_of(problem)) if check_of(problem) in DAMAGE else len(DAMAGE)
+
+    return sorted(problems, key=rank)
 
 
 def as_warning(problem: Problem) -> Problem:

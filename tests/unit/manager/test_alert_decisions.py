@@ -5,7 +5,7 @@ from __future__ import annotations
 import email
 import email.policy
 import json
-from collections.abc import Callable
+import random
 from email.header import decode_header
 
 import pytest
@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
-from api.types.overview import Problem
+from api.types.overview import Problem, flattened
 from api.types.stacks import STACK_LABEL
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
+from manager.problems.starttimes import StartTimes
 from manager.spec.checks import as_warning, node_problem, service_problem
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import NOW, view
@@ -30,19 +31,19 @@ SITE = service_problem("site-down", make.service(), "The site is down")
 
 class Leader:
     def __init__(self) -> None:
-        self.now, self.timers, self.mailbox = NOW, decide.Timers(NOW), Mailbox()
-        self.sent = []
-        self.wanted: Callable[[Problem], bool] = lambda fault: True
+        self.now, self.times, self.mailbox = NOW, StartTimes(), Mailbox()
+        self.sent, self.silences, self.view = [], [], view()
 
     def sees(self, seconds: int, *problems: Problem) -> list[tuple[str, ...]]:
         """The messages of this time."""
         for _ in range(seconds):
             self.now += NS
-            self.timers.look(problems, DELAY, self.now)
-            self.mailbox = decide.planned(self.mailbox, self.timers, self.wanted, ORIGIN, DELAY, self.now)
+            self.times.count(problems, self.now)
+            faults = decide.unsilenced(self.view, self.silences, problems, self.now)
+            self.mailbox = decide.planned(self.mailbox, faults, self.times, ORIGIN, DELAY, self.now)
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
-        return [(message.status, *(each.what for each in message.problems)) for message in queue]
+        return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
 
 
 def test_a_fault_is_sent_once_after_the_delay_and_resolved_once() -> None:
@@ -65,31 +66,74 @@ def test_warnings_and_short_faults_are_not_sent_but_one_that_keeps_returning_is(
 def test_a_new_leader_repeats_nothing_and_resolves_only_when_it_is_sure() -> None:
     leader = Leader()
     assert leader.sees(5, DOWN) + leader.sees(40, DOWN, CRASH) == [("firing", DOWN.what, CRASH.what)]
-    leader.timers = decide.Timers(leader.now)
+    leader.times = StartTimes()
     assert leader.sees(70) == []
     assert leader.sees(100, DOWN) == [("resolved", CRASH.what)]
 
 
-def test_a_cause_that_is_found_later_belongs_to_the_incident() -> None:
-    leader, both = Leader(), replace(CRASH, consequences=[SITE])
-    assert leader.sees(60, SITE) == [("firing", SITE.what)]
-    assert leader.sees(100, both) + leader.sees(100, CRASH) == []
-    assert leader.sees(61) == [("resolved", SITE.what)]
-    assert leader.sees(20, SITE) + leader.sees(12, both) == [("firing", CRASH.what)]
+@pytest.mark.parametrize("check", ["update", "missing-tasks"])
+def test_a_site_that_goes_down_is_sent_although_a_milder_fault_is_open(check: str) -> None:
+    leader, mild = Leader(), service_problem(check, make.service(), "mild")
+    assert leader.sees(120, mild) == [("firing", "mild")]
+    assert leader.sees(31, replace(CRASH, consequences=[mild, SITE])) == [("firing", CRASH.what, SITE.what, "mild")]
+    assert formats.title(leader.sent[-1]) == "[prod] Fault: The site is down; web crashes"
+    assert leader.sees(61, mild) == [("resolved", CRASH.what, SITE.what)]
+    assert leader.sees(31, replace(mild, consequences=[SITE])) == [("firing", "mild", SITE.what)]
 
 
-def test_a_consequence_that_outlasts_its_cause_is_an_incident_of_its_own() -> None:
+def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:
     leader = Leader()
-    assert leader.sees(100, replace(DOWN, consequences=[SITE])) == [("firing", DOWN.what)]
-    assert leader.sees(61, SITE) == [("firing", SITE.what), ("resolved", DOWN.what)]
+    assert leader.sees(100, replace(DOWN, consequences=[SITE])) == [("firing", DOWN.what, SITE.what)]
+    listed = json.loads(formats.request("webhook", leader.sent[0]).body)["Problems"]
+    assert [(entry["Key"], entry.get("Cause")) for entry in listed] == [(DOWN.key, None), (SITE.key, DOWN.key)]
+    assert leader.sees(600, SITE) == [("resolved", DOWN.what)]
+    assert leader.sees(61) == [("resolved", SITE.what)]
 
 
-@pytest.mark.parametrize("target", ["all", "web", "shop", "crash-loop", "crash-loop/svc", "db"])
+def test_an_open_fault_is_repeated_daily() -> None:
+    leader = Leader()
+    assert leader.sees(31, SITE) == [("firing", SITE.what)]
+    leader.now += (24 * 3600 - 100) * NS
+    assert leader.sees(99, SITE) == []
+    assert leader.sees(600, SITE) == [("firing", SITE.what)]
+
+
+def test_the_delay_begins_when_a_warning_becomes_a_fault() -> None:
+    leader = Leader()
+    assert leader.sees(200, as_warning(SITE)) + leader.sees(20, SITE) + leader.sees(100) == []
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_lasting_fault_is_open_whatever_came_before(seed: int) -> None:
+    leader, rng, told = Leader(), random.Random(seed), set()
+    for _ in range(30):
+        present = rng.sample([DOWN, CRASH, SITE], rng.randint(0, 3))
+        seconds, nested = rng.choice([3, 20, 31, 70]), present and rng.random() < 0.5
+        problems = [replace(present[0], consequences=present[1:])] if nested else present
+        for status, *texts in leader.sees(seconds, *problems):
+            told = told | set(texts) if status == "firing" else told - set(texts)
+        if seconds > 30:
+            assert told >= {problem.what for problem in present}
+    leader.sees(61)
+    assert leader.mailbox.open == []
+
+
+def test_a_chat_gets_all_sites_of_a_lost_node_within_its_limit() -> None:
+    def message(count: int, name: str):
+        sites = [replace(SITE, what=f"The site {name}{number}.test is down", why="y" * 200) for number in range(count)]
+        return decide.new_message(FIRING, [replace(DOWN, consequences=sites)], ORIGIN, NOW)
+
+    text = json.loads(formats.request("slack", message(14, "s")).body)["text"]
+    assert len(text) <= 2000
+    assert all(f"s{number}.test is down" in text for number in range(14))
+    assert len(json.loads(formats.request("slack", message(60, "<&>" * 9)).body)["text"]) <= 2000
+
+
+@pytest.mark.parametrize("target", ["all", "web", "shop", "crash-loop", "crash-loop/svc", "crash-loop/web", "db"])
 def test_a_silence_delays_a_fault_until_it_expires(target: str) -> None:
     leader, web = Leader(), make.service()
-    store = view(replace(web, spec=replace(web.spec, labels={STACK_LABEL: "shop"})))
-    silences = [Silence(target=target, until=NOW + 100 * NS)]
-    leader.wanted = lambda fault: not decide.is_silenced(store, silences, fault, leader.now)
+    leader.view = view(replace(web, spec=replace(web.spec, labels={STACK_LABEL: "shop"})))
+    leader.silences = [Silence(target=target, until=NOW + 100 * NS)]
     sent = [[], [("firing", CRASH.what)]]
     assert [leader.sees(99, CRASH), leader.sees(2, CRASH)] == (sent[::-1] if target == "db" else sent)
 
@@ -97,6 +141,8 @@ def test_a_silence_delays_a_fault_until_it_expires(target: str) -> None:
 def test_many_faults_are_all_sent_in_messages_of_limited_size() -> None:
     faults = [replace(CRASH, key=f"crash-loop/{number}", id=str(number), what="x" * 9000) for number in range(130)]
     assert [len(each) - 1 for each in Leader().sees(31, *faults)] == [60, 60, 10]
+    sent = Leader().sees(31, replace(DOWN, consequences=faults))
+    assert [len(texts) - 2 for texts in sent] == [60, 60, 10]
     message = decide.new_message(FIRING, faults, ORIGIN, NOW)
     assert len(formats.request("ntfy", message).body) < 4096
 
@@ -145,7 +191,6 @@ def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBod
 
 
 def test_credentials_in_an_error_are_not_sent() -> None:
-    timers = decide.Timers(NOW)
-    timers.look([replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")], 0, NOW)
-    (message,) = decide.planned(Mailbox(), timers, lambda fault: True, ORIGIN, 0, NOW).queue
+    fault = replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")
+    (message,) = decide.planned(Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW).queue
     assert message.problems[0].why == "failed to mount: user=a,password=<hidden> at smb://<hidden>@nas"

@@ -7,6 +7,7 @@ import base64
 import json
 import ssl
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -19,11 +20,12 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.alerts import TEST, Destination, ReceiverBody, SettingsBody, SilenceBody
 from api.types.swarm import Placement
+from base.supervise import alongside
 from manager.alerts import decide, loop, senders
 from manager.alerts.api import AlertsApi
 from manager.controlapi.featurelevel import kept
 from manager.problems import starttimes
-from manager.spec.checks import CHECKS
+from manager.spec.checks import CHECKS, swarm_problem
 from tests.unit.authority import Authority
 from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec
 
@@ -34,6 +36,8 @@ class Hook:
     def __init__(self) -> None:
         self.addr = free_addr()
         self.statuses: dict[str, int] = {}
+        self.logins = []
+        self.refused = b"nothing"
         self.requests: list[tuple[str, int, Any]] = []
 
     def url(self, name: str) -> str:
@@ -41,7 +45,8 @@ class Hook:
 
     async def handle(self, request: web.Request) -> web.Response:
         name, body = request.match_info["name"], await request.read()
-        status = self.statuses.get(name, 200)
+        status = 400 if self.refused in body else self.statuses.get(name, 200)
+        self.logins.append(request.headers.get("Authorization"))
         self.requests.append((name, status, json.loads(body) if body else None))
         return web.Response(status=status, text="hidden", headers={"Location": "/elsewhere"})
 
@@ -54,7 +59,7 @@ class Hook:
 async def hook(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hook]:
     for name in ("LOOK_S", "RETRY_S", "RETRY_MAX_S"):
         monkeypatch.setattr(loop, name, 0.1)
-    monkeypatch.setattr(decide, "UNSEEN_NS", 0)
+    monkeypatch.setattr(starttimes, "UNSEEN_NS", 0)
     monkeypatch.setattr(starttimes, "CHECKS", CHECKS | {"no-leader": CHECKS["no-leader"]._replace(grace_s=0)})
     found, app = Hook(), web.Application()
     app.router.add_route("*", "/{name}", found.handle)
@@ -136,6 +141,120 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
         assert of_first() == ["firing", "resolved"]
 
 
+@pytest.mark.parametrize(
+    ("refused", "title"),
+    [
+        (b"Began", "[shoal] Fault: web is missing 1 task"),
+        (b"is missing", "A message was refused: shoal alerts lists the problems"),
+    ],
+)
+async def test_a_refused_message_does_not_block_the_queue(
+    tmp_path: Path, hook: Hook, refused: bytes, title: str
+) -> None:
+    async with Swarm(tmp_path) as swarm:
+        api, hook.refused = alerts(swarm.first), refused
+        await api.add("ops", ReceiverBody(url=hook.url("ops")))
+        await api.update(SettingsBody(delay_seconds=1))
+        await break_service(swarm.first)
+
+        async def is_delivered() -> bool:
+            (receiver,) = (await api.report()).receivers
+            return bool(receiver.last_delivery) and (receiver.queued, receiver.error) == (0, "")
+
+        await swarm.until(is_delivered)
+        assert [body["Title"] for _, status, body in hook.requests if status == 200] == [title]
+
+
+async def test_the_test_fails_while_the_queue_is_stuck_and_the_message_is_kept(tmp_path: Path, hook: Hook) -> None:
+    async with Swarm(tmp_path) as swarm:
+        api, hook.refused = alerts(swarm.first), b"firing"
+        await api.add("ops", ReceiverBody(url=hook.url("ops")))
+        await api.update(SettingsBody(delay_seconds=1))
+        await break_service(swarm.first)
+
+        async def is_stuck() -> bool:
+            return bool((await api.report()).receivers[0].error)
+
+        await swarm.until(is_stuck)
+        (result,) = await api.test("ops")
+        assert result.error.endswith("the queue is stuck with 1 waiting: the server responded with status 400")
+        await api.add("ops", ReceiverBody(url=hook.url("new"), replace=True))
+        hook.refused = b"nothing"
+        await swarm.until(lambda: hook.got("new", "missing-tasks"))
+
+
+async def test_proxy_settings_are_read_as_for_pulls(hook: Hook, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("HTTP_PROXY", "NO_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("http_proxy", f"http://{free_addr()}")
+    monkeypatch.setenv("no_proxy", "127.0.0.0/8")
+    await senders.send(Destination(url=hook.url("direct")), MESSAGE)
+    monkeypatch.setenv("http_proxy", hook.addr)
+    await senders.send(Destination(url="http://receiver.invalid/proxied"), MESSAGE)
+    assert [name for name, _, _ in hook.requests] == ["direct", "proxied"]
+
+
+async def test_a_login_in_the_url_is_sent_and_the_path_is_kept(hook: Hook) -> None:
+    await senders.send(Destination(url=f"http://me:p%40ss@{hook.addr}/a%2Fb"), MESSAGE)
+    assert (hook.logins, hook.requests[0][0]) == (["Basic " + base64.b64encode(b"me:p@ss").decode()], "a/b")
+
+
+def test_a_private_ca_is_accepted_as_for_pulls(monkeypatch: pytest.MonkeyPatch) -> None:
+    strict = ssl.create_default_context()
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
+    monkeypatch.setattr(ssl, "create_default_context", lambda cadata: strict)
+    assert not senders._tls(Destination(url="")).verify_flags & ssl.VERIFY_X509_STRICT
+
+
+async def test_a_strict_mail_relay_gets_a_valid_greeting_and_the_title_of_a_refused_message(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    accepted = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            writer.write(b"220 ready\r\n")
+            greeting = b""
+            while line := (await reader.readline()).upper():
+                reply = b"250 ok"
+                if line.startswith(b"EHLO"):
+                    greeting = line
+                elif line.startswith(b"RCPT") and (b"." not in greeting or b"NOBODY" in line):
+                    reply = b"504 5.5.2 rejected"
+                elif line.startswith(b"DATA"):
+                    writer.write(b"354 go on\r\n")
+                    mail = await reader.readuntil(b"\r\n.\r\n")
+                    if b"Began" in mail:
+                        reply = b"554 5.7.1 spam"
+                    else:
+                        accepted.append(mail)
+                writer.write(reply + b"\r\n")
+
+    monkeypatch.setattr(senders.socket, "gethostname", lambda: "m1")
+    message = replace(MESSAGE, status="firing", problems=[swarm_problem("proxy", "No proxy")])
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        to = Destination(type="smtp", url=url, sender="a@example.com", recipients=["b@example.com"])
+        await senders.deliver(to, message)
+        with pytest.raises(senders.DeliveryError, match="refused all recipients with code 504"):
+            await senders.deliver(replace(to, recipients=["nobody@example.com"]), message)
+    (mail,) = accepted
+    assert b"Subject: [prod] Fault: No proxy" in mail
+
+
+async def test_silent_mail_servers_do_not_hold_up_other_blocking_work() -> None:
+    writers = []
+    async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        to = Destination(type="smtp", url=f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        async with alongside(senders.send(to, MESSAGE)) as sending:
+            while not writers:
+                await asyncio.sleep(0.01)
+            await asyncio.to_thread(int)
+            assert not sending.done()
+        writers[0].close()
+
+
 async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: Path, hook: Hook) -> None:
     async with Swarm(tmp_path) as swarm:
         api = alerts(swarm.first)
@@ -145,7 +264,11 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
             await api.add("ops", ReceiverBody(url=hook.url("ops")))
         await api.add("ops", ReceiverBody(url=hook.url("ops"), replace=True))
         assert [each.error for each in await api.test("ops")] == [""]
-        for body in (SilenceBody(target="typo", seconds=60), SilenceBody(target="all")):
+        for body in (
+            SilenceBody(target="typo", seconds=60),
+            SilenceBody(target="all"),
+            SilenceBody(target="node-down/typo", seconds=60),
+        ):
             with pytest.raises(InvalidArgument):
                 await api.silence(body)
         await api.silence(SilenceBody(target="all", seconds=60))

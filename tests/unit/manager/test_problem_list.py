@@ -61,3 +61,10 @@ def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
         assert [each.key for each in found] == keys
         (own,) = [each for each in complete(found) if each.name == "web"]
         assert (own.what, own.cause) == ("web is missing 1 task", "node-down/n2" * (state is NodeState.DOWN))
+
+
+def test_a_clock_that_was_ahead_does_not_keep_a_fault_in_its_grace_period() -> None:
+    times, leaderless = StartTimes(), [swarm_problem("no-leader", "The swarm has no leader")]
+    times.stamped(leaderless, NOW + 7200 * NS)
+    *_, last = [times.stamped(leaderless, NOW + age * NS)[0] for age in range(0, 21, 3)]
+    assert (last.severity, parse_time(last.since)) == (FAULT, NOW)
