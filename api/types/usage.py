@@ -24,6 +24,15 @@ class RequestCounts(NamedTuple):
     """Responses with a status of 500 or above."""
 
 
+class ForwardedCounts(NamedTuple):
+    """Of a service's present tasks, so the counts also fall."""
+
+    requests: int
+    """Those that the proxy has passed to a task."""
+    responses: int
+    """Those that a task has begun, with any status."""
+
+
 class ProxyUsage(Record, frozen=True, kw_only=True):
     """The state of a node's HTTP proxy."""
 
@@ -32,6 +41,8 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     """By service id, since the start of the proxy's process."""
     unreachable: list[str] = []
     """The ids of the services whose tasks accepted no connection for the latest requests."""
+    forwarded: dict[str, ForwardedCounts] = {}
+    """By service id. Empty from nodes before 0.4.0."""
 
 
 class BackgroundProblem(Record, frozen=True, kw_only=True):
