@@ -192,7 +192,14 @@ class ImagePinner(Protocol):
     """Pins services to images that were built or loaded on this manager."""
 
     async def pin(
-        self, spec: ServiceSpec, before: Service | None, auth: str, *, local: bool = False, read_back: bool = False
+        self,
+        spec: ServiceSpec,
+        before: Service | None,
+        auth: str,
+        *,
+        local: bool = False,
+        read_back: bool = False,
+        scaling: bool = False,
     ) -> tuple[ServiceSpec, list[str]]:
         """The spec to store, and warnings for the client.
 
@@ -200,6 +207,7 @@ class ImagePinner(Protocol):
             before: the service that is updated.
             local: this manager's image is meant, even if a registry or another node has one of that name.
             read_back: the client has read the spec from the API, and changed it.
+            scaling: the request is that of `docker service scale`.
         """
         ...
 

@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.base import fields_of
 from api.types.swarm import DIRECTORY, NodeSpec, PinnedImage, ServiceSpec
+from api.wire.specform import normal_service
 
 Spec = ServiceSpec | NodeSpec
 SHOWN_MAX: Final = 100
@@ -28,14 +29,19 @@ _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)")
 def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
     old, new = _entries(before), _entries(after)
+    normal_old, normal_new = _entries(_normal(before)), _entries(_normal(after))
     for name in sorted(old.keys() | new.keys()):
-        if old.get(name) == new.get(name):
+        if old.get(name) == new.get(name) or normal_old.get(name) == normal_new.get(name):
             continue
         texts = [_text(each.get(name), show_values) for each in (old, new)]
         if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
             yield f"    {name}: {'added' if name not in old else 'changed' if name in new else 'removed'}"
         else:
             yield f"    {name}: {_change(*texts)}"
+
+
+def _normal(spec: Spec) -> Spec:
+    return normal_service(spec) if isinstance(spec, ServiceSpec) else spec
 
 
 def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
@@ -49,7 +55,7 @@ def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
         elif isinstance(value, msgspec.Struct):
             found |= _flat(value, name)
         elif (value or (value == 0 and field.name == "replicas")) and value != field.default:
-            found[name] = msgspec.to_builtins(value)
+            found[name] = value
     return found
 
 
@@ -66,7 +72,9 @@ def _entries(spec: Spec) -> dict[str, Any]:
         elif name == "Env":
             value = dict(each.partition("=")[::2] for each in value)
         elif name in ("Secrets", "Configs"):
-            value = {each["File"]["Name"]: _reference(each, name) for each in value if each.get("File")}
+            value = {
+                each["File"]["Name"]: _reference(each, name) for each in msgspec.to_builtins(value) if each.get("File")
+            }
         found |= {f"{name}.{key}": each for key, each in value.items()} if isinstance(value, dict) else {name: value}
     return found
 
@@ -82,6 +90,7 @@ def _reference(reference: dict[str, Any], kind: str) -> str:
 def _text(value: Any, show_values: bool) -> str:
     if value is None:
         return "none"
+    value = msgspec.to_builtins(value)
     text = value if isinstance(value, str) else msgspec.json.encode(value if show_values else _masked(value)).decode()
     return text if show_values else _URL_LOGIN.sub("***", text)
 

@@ -44,9 +44,21 @@ class ImagePins:
         self._owner = owner
 
     async def pin(
-        self, spec: ServiceSpec, before: Service | None, auth: str, *, local: bool = False, read_back: bool = False
+        self,
+        spec: ServiceSpec,
+        before: Service | None,
+        auth: str,
+        *,
+        local: bool = False,
+        read_back: bool = False,
+        scaling: bool = False,
     ) -> tuple[ServiceSpec, list[str]]:
-        if before is not None and read_back and not local and pins.leaves_tasks_alone(before.spec, spec):
+        if (
+            before is not None
+            and read_back
+            and not local
+            and pins.leaves_tasks_alone(before.spec, spec, scaling=scaling)
+        ):
             return pins.with_pin(spec, before.spec.task_template.pinned_image), []
         image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
         name, current = local_images.parsed(image), _pin_of(before, image)
@@ -54,6 +66,10 @@ class ImagePins:
             build: PinnedImage | None = self._chosen(image, chosen)
         else:
             build = local_images.local_build(self._store.index, image, own_id)
+        is_edit = read_back and not local and current is not None
+        if is_edit and before is not None and build is not None and pins.was_rolled_back_from(before, build):
+            warning = f"the service keeps the build that it was rolled back to. To use {image} again, deploy it, "
+            return pins.with_pin(spec, current), [f"{warning}or pass --image {build.id}"]
         pin = pins.choose(current, replace(build, exact=True) if build is not None and local else build)
         if pin is None:
             return pins.with_pin(spec, None), []

@@ -45,11 +45,18 @@ class SwarmImages:
             await owner.close()
 
     async def pin(
-        self, spec: ServiceSpec, before: Service | None, auth: str, *, local: bool = False, read_back: bool = False
+        self,
+        spec: ServiceSpec,
+        before: Service | None,
+        auth: str,
+        *,
+        local: bool = False,
+        read_back: bool = False,
+        scaling: bool = False,
     ) -> tuple[ServiceSpec, list[str]]:
         if self._pins is None:
             raise Unavailable("this manager is starting or stopping; try again in a moment")
-        return await self._pins.pin(spec, before, auth, local=local, read_back=read_back)
+        return await self._pins.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
 
     async def stored(self, spec: ServiceSpec) -> None:
         if self._pins is not None:

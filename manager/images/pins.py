@@ -5,8 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.errors import ShoalError
+from api.types.objects import Service
 from api.types.swarm import EndpointSpec, PinnedImage, ServiceSpec
+from api.wire import secretenv
 from manager.controlapi import validate
+from manager.labels.revisions import newest_build
 from manager.spec.specequal import specs_equal
 
 
@@ -14,14 +17,20 @@ def with_pin(spec: ServiceSpec, pin: PinnedImage | None) -> ServiceSpec:
     return replace(spec, task_template=replace(spec.task_template, pinned_image=pin))
 
 
-def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec) -> bool:
+def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec, *, scaling: bool = False) -> bool:
     """Whether an update changes the service, but nothing of its tasks: scaling, labels, ports or update settings. Such
-    an update must not roll out a new build."""
+    an update must not roll out a new build. One that changes nothing at all asks for the new build, as
+    `docker service update --image NAME` does, unless it is known to be `scaling` to the present count."""
     try:
         after = validate.service_spec(replace(with_pin(given, before.task_template.pinned_image), name=before.name))
     except ShoalError:
         return False  # the leader reports it
-    return specs_equal(before.task_template, after.task_template) and _settings(before) != _settings(after)
+    # The leader derives the variables from the labels, and the docker CLI does not send them back.
+    if secretenv.wanted(before.labels) != secretenv.wanted(after.labels):
+        return False
+    container = replace(after.task_template.container_spec, secret_env=before.task_template.container_spec.secret_env)
+    template = replace(after.task_template, container_spec=container)
+    return specs_equal(before.task_template, template) and (scaling or _settings(before) != _settings(after))
 
 
 def _settings(spec: ServiceSpec) -> tuple[object, ...]:
@@ -42,3 +51,10 @@ def choose(current: PinnedImage | None, local: PinnedImage | None) -> PinnedImag
     # An old build that lies on this manager does not replace a newer one from another manager.
     newer = local.exact or local.node_id == current.node_id or local.named_at > current.named_at
     return replace(local, exact=local.exact or current.exact) if newer else current
+
+
+def was_rolled_back_from(service: Service, build: PinnedImage) -> bool:
+    """Whether the service has had this build, and has returned to an older one. The image's name still stands for it,
+    but it is no new build."""
+    current, newest = service.spec.task_template.pinned_image, newest_build(service)
+    return current is not None and newest is not None and current.images != newest.images == build.images

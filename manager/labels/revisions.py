@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument
 from api.types.lease import is_exclusive
 from api.types.objects import Service, Task, UpdateStatus
-from api.types.swarm import ServiceSpec
+from api.types.swarm import PinnedImage, ServiceSpec
 from api.wire import httplabels
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -50,7 +50,16 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
         job=next_iteration(view, spec, service, now),
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
+    after = replace(after, newest_build=newest_build(service, spec))
     return _with_rollback_target(service, after)
+
+
+def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:
+    """Of all that the service and the `later` specs are or were pinned to. Its own specs count too, because leaders
+    before 0.4.0 do not store the field."""
+    specs = [*later, service.spec, *filter(None, [service.previous_spec])]
+    builds = [*(spec.task_template.pinned_image for spec in specs), service.newest_build]
+    return max(filter(None, builds), key=lambda build: build.named_at, default=None)
 
 
 def _keeps_state(service: Service) -> bool:
@@ -95,7 +104,7 @@ def _without_token(spec: ServiceSpec) -> ServiceSpec:
 
 
 def effect(view: View, before: Service, after: Service) -> str:
-    """What an update does to the service's tasks, for `shoald plan`; empty if nothing."""
+    """What an update does to the service's tasks, for `shoal plan`; empty if nothing."""
     before = migrated(before, view.tasks_of_service(before.id))
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
@@ -120,7 +129,7 @@ def promoted(view: View, service: Service) -> Service:
     if canary.promoted_spec(service) is None:
         raise Conflict(
             f"cannot promote service {service.spec.name}: it has no canary that waits. "
-            f"shoald status {service.spec.name} shows its last update"
+            f"shoal status {service.spec.name} shows its last update"
         )
     return replace(service, canary=canary.ended(service), update_status=_resumed(service))
 
@@ -143,6 +152,7 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
         spec=spec,
         previous_spec=service.spec if promoted_spec is None else None,  # a second rollback must not promote
         canary=canary.ended(service) or canary.initial(spec),
+        newest_build=newest_build(service),
         job=next_iteration(view, spec, service, now),
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))

@@ -11,6 +11,7 @@ from aiohttp import web
 from api.errors import InvalidArgument
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
+from api.server.convert.oldclients import with_unknown_fields
 from api.server.convert.swarm import service_view
 from api.server.http import Route, body_of, empty, filters, flag, is_first, read_json, reply, text, version_of
 from api.server.queries import boolean, required_version
@@ -24,7 +25,8 @@ log = logging.getLogger(__name__)
 FILTERS = ("id", "label", "name", "mode", "runtime")
 
 
-DECODING_CLIENTS = ("Docker-Client/", "docker-sdk-", "Go-http-client/")
+DOCKER_CLI = "Docker-Client/"
+DECODING_CLIENTS = (DOCKER_CLI, "docker-sdk-", "Go-http-client/")
 """The response of API 1.24 to an update is empty. Clients made for later versions decode an object whatever version
 they ask for, and fail on an empty body; their User-Agent identifies them."""
 
@@ -109,7 +111,13 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             notes_of(request).specs = before.spec, before.previous_spec
         elif not back:
             local, read_back = flag(request, "localImage"), await _was_read_back(request)
-            spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back)
+            from_cli = read_back and request.headers.get("User-Agent", "").startswith(DOCKER_CLI)
+            if from_cli:
+                template = with_unknown_fields(spec.task_template, before.spec.task_template, version_of(request))
+                spec = msgspec.structs.replace(spec, task_template=template)
+            # `docker service update` always sends a login, or says where to take it from.
+            scaling = from_cli and not login_from and not request.headers.get("X-Registry-Auth")
+            spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
             notes_of(request).specs = before.spec, spec
         await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
         if not back:

@@ -15,9 +15,10 @@ from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
-from api.wire import secretenv
+from api.wire import publishing, runoptions, secretenv, templates
 from api.wire.specdiff import differences
-from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
+from api.wire.specform import normal_task
+from cli.swarm.deploy.model import SCHEDULE, SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Deployed
 
@@ -103,7 +104,10 @@ class Changes:
         spec = replace(wanted, task_template=replace(task, container_spec=container))
         if (current := self.current.get(wanted.name)) is None:
             return spec
-        task = replace(spec.task_template, force_update=current.spec.task_template.force_update + service.force)
+        # The swarm applies these labels only to new tasks, and replaces none for them.
+        # A schedule's next run has them anyway.
+        force = service.force or (SCHEDULE not in spec.labels and _labels_change_containers(current.spec, spec))
+        task = replace(spec.task_template, force_update=current.spec.task_template.force_update + force)
         scaled = spec.mode.replicated is not None and spec.mode.replicated.replicas is None
         mode = current.spec.mode if scaled and current.spec.mode.replicated is not None else spec.mode
         return replace(spec, task_template=task, mode=mode)
@@ -202,7 +206,24 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
 
 def _replaces(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the tasks are replaced. A change of the placement alone replaces only those that it excludes."""
-    return replace(before.task_template, placement=None) != replace(after.task_template, placement=None)
+    old, new = (replace(normal_task(spec.task_template), placement=None) for spec in (before, after))
+    return old != new
+
+
+def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
+    """Whether the containers of `after` would be different with the labels of `before`."""
+    if runoptions.wanted(before.labels) != runoptions.wanted(after.labels):
+        return True
+    old, new = publishing.wanted(before.labels), publishing.wanted(after.labels)
+    kept_ports = set(before.host_ports) & set(after.host_ports)
+    if any(old.get(port.published_port) != new.get(port.published_port) for port in kept_ports):
+        return True
+    container = after.task_template.container_spec
+    try:
+        expanded = [templates.container(container, templates.names(labels=spec.labels)) for spec in (before, after)]
+    except InvalidArgument:  # the manager refuses it
+        return False
+    return expanded[0] != expanded[1]
 
 
 def _differs(wanted: NetworkCreate, found: Network) -> bool:

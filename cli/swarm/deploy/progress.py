@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Collection, Sequence
 from enum import Enum
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 
+from api.types import lenient
 from api.types.servicestatus import ServiceReport
+from api.types.swarm import TaskSpec
 from api.types.swarm_views import TaskView
+from api.wire.specform import normal_task
 from api.wire.taskerrors import NO_SUITABLE_NODE
 from cli import output
 
@@ -52,7 +57,7 @@ def judge(
     """
     if report.schedule is not None:
         return Progress(Phase.DONE, f"scheduled, next run at {report.schedule.next_run or 'no time'}")
-    current = [task for task in tasks if _same(task.spec, template)]
+    current = [task for task in tasks if _has_template(task, template)]
     slots = {task.slot or task.node_id: task for task in current if task.desired_state != "remove"}
     running = [task for task in current if _state(task) == "running" and task.desired_state == "running"]
     restarts = template.get("RestartPolicy", {}).get("Condition", "any")
@@ -108,8 +113,20 @@ def _ready(
     return Progress(Phase.READY if under_way else Phase.DONE, text, fresh=fresh)
 
 
-def _same(spec: Json, template: Json) -> bool:
-    return {**spec, "Runtime": "", "Placement": ""} == {**template, "Runtime": "", "Placement": ""}
+def _has_template(task: TaskView, template: Json) -> bool:
+    """A task with another placement stays if its node still fits."""
+    ignored = {"Runtime": "", "Placement": None}
+    return same_template(task.spec | ignored, template | ignored)
+
+
+def same_template(one: Json, other: Json) -> bool:
+    """Whether the managers take two task templates from the API for the same."""
+    return one == other or _normal(json.dumps(one)) == _normal(json.dumps(other))
+
+
+@lru_cache(maxsize=64)
+def _normal(template: str) -> TaskSpec:
+    return normal_task(lenient.decode(template.encode(), TaskSpec))
 
 
 def _state(task: TaskView) -> str:

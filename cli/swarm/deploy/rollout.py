@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.types.container import ContainerBrief
-from api.types.servicestatus import ServiceReport
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, NodeView, ServiceCreated, ServiceView, TaskView
 from api.wire.stdcopy import Deframer
@@ -23,8 +23,9 @@ from base.clock import NS
 from cli.output import printable
 from cli.progress import Progress as Display
 from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.model import IMAGE_ID, StackService
-from cli.swarm.deploy.progress import Phase, Progress, judge, reason
+from cli.swarm.deploy.model import IMAGE_ID, SCHEDULE, StackService
+from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
+from cli.swarm.deploy.readback import deviations, with_changes_since
 from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Json, deployed, services_of
 from cli.swarm.logins import auth_header
@@ -47,10 +48,23 @@ class _Watch(msgspec.Struct):
     old: frozenset[str]
     sent: bool
     monitor_s: float
+    planned: ServiceSpec = ServiceSpec()
+    """As the managers store it."""
     progress: Progress = Progress(Phase.WORKING, "")
     since: float = 0.0
     """When the phase or the running tasks last changed."""
     finished: bool = False
+
+
+class _Update(msgspec.Struct):
+    spec: ServiceSpec
+    planned: ServiceSpec
+    """`spec` as the managers store it."""
+    before: ServiceView
+    headers: dict[str, str]
+    built: bool
+    may_be_stored: bool = False
+    """A request has had no clear result."""
 
 
 class Rollout:
@@ -86,7 +100,7 @@ class Rollout:
             failed = self._in(Phase.FAILED)
             if failed and not self._in(Phase.ROLLING_BACK):
                 raise self._failure(failed, "failed")
-            if not active and not self._waiting:
+            if not active and not self._waiting and self._is_deployed():
                 return
             elapsed = time.monotonic() - began
             if elapsed > timeout_s:
@@ -95,6 +109,19 @@ class Rollout:
                     [*failed, *late], f"is not ready after {timeout_s:g} s, and continues in the background"
                 )
             time.sleep(min(max(POLL_S, elapsed / 50), POLL_MAX_S))
+
+    def _is_deployed(self) -> bool:
+        """Reads everything back: a service that was ready early may have failed, or been changed, since. Raises
+        InvalidArgument if a stored spec is not the planned one."""
+        for name, watch in self._watches.items():
+            retried(partial(self._observe, name, watch))
+        if not all(watch.finished and watch.progress.phase is Phase.DONE for watch in self._watches.values()):
+            return False
+        for watch in self._watches.values():
+            view = retried(partial(self._view, watch.id))
+            if self._deviations(view, watch.planned):
+                raise self._overwritten(view, watch.planned)
+        return True
 
     def _in(self, *phases: Phase) -> list[str]:
         return [name for name, watch in self._watches.items() if watch.progress.phase in phases]
@@ -119,8 +146,9 @@ class Rollout:
         sent = True
         if current is None:
             identifier = once(partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name))
+            planned = retried(partial(self._as_stored, identifier, spec, built=service.build))
         else:
-            identifier = current.id
+            identifier, planned = current.id, current.spec
             old = frozenset(task.id for task in retried(partial(tasks_of, self._client, identifier)))
             before = retried(partial(self._view, identifier))
             if (stuck := retried(partial(self._is_stuck, before))) and not spec.mode.is_job:
@@ -128,8 +156,8 @@ class Rollout:
                 spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
             sent = spec.name in self._changes.changed or stuck or (bool(headers) and not spec.mode.is_job)
             if sent:
-                update = partial(self._update, identifier, spec, headers, built=service.build)
-                once(update, partial(self._is_updated, before))
+                planned = retried(partial(self._as_stored, identifier, spec, built=service.build))
+                self._update(_Update(spec, planned, before, headers, service.build))
         view = retried(partial(self._view, identifier))
         if service.build and sent:
             _check_build(view)
@@ -137,7 +165,30 @@ class Rollout:
             with contextlib.suppress(Conflict):  # no canary waits
                 retried(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
-        return _Watch(identifier, view.spec["TaskTemplate"], _iteration(view), old, sent, monitor / NS)
+        if self._deviations(view, planned) and not _is_rolled_back(view):
+            raise self._overwritten(view, planned)
+        return _Watch(identifier, view.spec["TaskTemplate"], _iteration(view), old, sent, monitor / NS, planned)
+
+    def _as_stored(self, identifier: str, spec: ServiceSpec, *, built: bool) -> ServiceSpec:
+        """The spec in the form in which the managers store it. Raises InvalidArgument if they would refuse it."""
+        body = msgspec.to_builtins(spec)
+        change = PlannedChange(verb="update", kind="services", ref=identifier, body=body, local_image=built)
+        (result,) = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=[change]))
+        if result.after is not None:
+            return result.after
+        raise InvalidArgument(f"cannot update service {spec.name}: {result.error}")
+
+    def _deviations(self, view: ServiceView, planned: ServiceSpec) -> list[str]:
+        current = self._changes.current.get(planned.name)
+        return deviations(deployed(view).spec, planned, current.spec if current is not None else None)
+
+    def _overwritten(self, view: ServiceView, planned: ServiceSpec) -> InvalidArgument:
+        lines = [
+            f"the deployment of {self._changes.stack.name} failed",
+            f"{planned.name}: failed, another command has changed it. Deploy again",
+            *self._deviations(view, planned),
+        ]
+        return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
 
     def _view(self, identifier: str) -> ServiceView:
         return self._client.get(f"/services/{identifier}", ServiceView)
@@ -150,11 +201,6 @@ class Rollout:
         found = services_of(self._client, self._changes.stack.name).get(name)
         return found.id if found is not None else None
 
-    def _is_updated(self, before: ServiceView) -> bool | None:
-        """A second update would run a job again, and replace the spec that a rollback returns to."""
-        view = self._view(before.id)
-        return (view.spec, _iteration(view)) != (before.spec, _iteration(before)) or None
-
     def _is_stuck(self, view: ServiceView) -> bool:
         """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
         paused = deployed(view).update_state in ("paused", "rollback_paused")
@@ -162,21 +208,46 @@ class Rollout:
         phase = self._judge(watch).phase
         return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
 
-    def _update(self, identifier: str, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> bool:
-        """The swarm's loops also write to a service, and so change its version."""
-        path = f"/services/{identifier}"
+    def _update(self, update: _Update) -> None:
+        """Sends it until it is stored. A response can be lost, and the swarm's loops and other commands also write to
+        a service, and so change its version."""
         for tries in itertools.count(1):
-            self._confirm()
-            version = self._view(identifier).version.index
             try:
-                self._client.request("POST", f"{path}/update", spec, headers, version=version, localImage=built)
-                break
+                retried(partial(self._send, update))
+                return
             except (NotFound, Unavailable):
                 raise
             except ShoalError as error:
                 if tries == TRIES or not isinstance(error, OutOfSequence | Internal):  # 0.2.0 names no kinds
-                    raise InvalidArgument(f"cannot update service {spec.name}: {error.message}") from None
-        return True
+                    raise InvalidArgument(f"cannot update service {update.spec.name}: {error.message}") from None
+
+    def _send(self, update: _Update) -> None:
+        """Everything is decided from one read, whose version the request names."""
+        view = self._view(update.before.id)
+        if update.may_be_stored and self._is_stored(update, view):
+            return
+        spec = with_changes_since(update.spec, self._changes.current[update.spec.name].spec, deployed(view).spec)
+        self._confirm()
+        path, version = f"/services/{view.id}/update", view.version.index
+        try:
+            self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
+        except (Unavailable, Internal):
+            update.may_be_stored = True
+            raise
+
+    def _is_stored(self, update: _Update, view: ServiceView) -> bool:
+        """A second update would run a job again, and replace the spec that a rollback returns to."""
+        before, planned = update.before, update.planned
+        if _is_rolled_back(view) and not _is_rolled_back(before):
+            return True
+        if self._deviations(view, planned):
+            return False
+        if planned.mode.is_job and SCHEDULE not in planned.labels:
+            return _iteration(view) != _iteration(before)
+        # The count may be all that the update changes. A login, which no spec shows, is sent again.
+        was, now = self._changes.current[planned.name].spec.mode, deployed(view).spec.mode
+        is_counted = now != was or now == planned.mode
+        return is_counted and deployed(view).spec != deployed(before).spec
 
     def _judge(self, watch: _Watch) -> Progress:
         (report,) = self._client.get("/swarm/status", list[ServiceReport], service=watch.id)
@@ -200,8 +271,8 @@ class Rollout:
 
     def _is_superseded(self, watch: _Watch) -> bool:
         view = self._view(watch.id)
-        changed = view.spec["TaskTemplate"] != watch.template or _iteration(view) != watch.iteration
-        return changed and not deployed(view).update_state.startswith("rollback")
+        changed = not same_template(view.spec["TaskTemplate"], watch.template) or _iteration(view) != watch.iteration
+        return changed and not _is_rolled_back(view)
 
     def _failure(self, names: list[str], what: str) -> InvalidArgument:
         lines = [f"the deployment of {self._changes.stack.name} {what}"]
@@ -236,6 +307,10 @@ class Rollout:
             if not task.spec["ContainerSpec"].get("TTY"):
                 data = b"".join(piece for _, piece in Deframer().receive_data(data))
             yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
+
+
+def _is_rolled_back(view: ServiceView) -> bool:
+    return deployed(view).update_state.startswith("rollback")
 
 
 def _iteration(view: ServiceView) -> Iteration | None:

@@ -48,3 +48,13 @@ def test_two_nodes_keep_an_image_also_after_its_builder_is_gone() -> None:
     assert (builder, second[0]) == ("m1", "m")
     assert set(placement.keepers(OLD, [*workers, *managers[1:]])) == {"m2", "m3"}
     assert placement.keepers(OLD, [*workers, managers[0]])[1] in ("w1", "w2")
+
+
+def test_scaling_keeps_the_pin_of_a_service_with_secrets_as_variables() -> None:
+    """The docker CLI does not send back the field that the leader derives from the label."""
+    sent = replace(make.service(3).spec, labels={"shoal.env.KEY": "key"})
+    container = replace(sent.task_template.container_spec, secret_env={"KEY": "key"})
+    stored = replace(
+        sent, mode=make.service(1).spec.mode, task_template=replace(sent.task_template, container_spec=container)
+    )
+    assert pins.leaves_tasks_alone(pins.with_pin(service_spec(stored), OLD), sent)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.types.swarm import ContainerSpec, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
+from api.types.swarm import ContainerSpec, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
 from manager.spec.specequal import specs_equal
 from tests.unit.manager import make
 
@@ -35,3 +35,20 @@ def test_no_task_is_replaced_for_it() -> None:
     task = make.task(make.service(task=BARE))
     assert not is_dirty(task, make.service(task=EMPTY, version=2))
     assert is_dirty(task, make.service(task=replace(EMPTY, force_update=1), version=2))
+
+
+def test_what_the_docker_cli_rewrites_makes_the_same_tasks() -> None:
+    mounts = [Mount(source="b", target="/b"), Mount(source="a", target="/a")]
+    stored = TaskSpec(container_spec=ContainerSpec(image="shop-web", mounts=mounts, env=["B=1", "A=1"]))
+    sent = ContainerSpec(image="docker.io/library/shop-web:latest", mounts=mounts[::-1], env=["A=1", "B=1"])
+    assert specs_equal(stored, TaskSpec(container_spec=sent))
+
+
+def test_other_images_and_values_make_other_tasks() -> None:
+    def template(**container) -> TaskSpec:
+        return TaskSpec(container_spec=ContainerSpec(**container))
+
+    assert not specs_equal(template(env=["A=1", "A=2"]), template(env=["A=2", "A=1"]))
+    assert not specs_equal(template(image="app"), template(image="app:1"))
+    assert not specs_equal(template(image="docker.io/example.com/app"), template(image="example.com/app"))
+    assert not specs_equal(template(stop_grace_period=0), template())

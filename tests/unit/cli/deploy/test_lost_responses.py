@@ -1,21 +1,24 @@
-"""A deployment whose changes are committed, while their responses are lost as in an election."""
+"""A deployment whose requests or responses are lost as in an election, while other commands change its services."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from api.client.client import Client
 from api.client.target import Target
-from api.errors import Unavailable
+from api.errors import InvalidArgument, Unavailable
 from api.server.app import App
-from api.server.routers import overview, secret, service, task
+from api.server.routers import overview, plan, secret, service, task
 from api.types.secret import DependencySpec
-from api.types.swarm import ReplicatedJob, ServiceMode
+from api.types.swarm import ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, UpdateConfig
 from cli.progress import Progress
 from cli.swarm.deploy.changes import Changes
 from cli.swarm.deploy.model import STACK, File, Stack, StackService
@@ -25,39 +28,123 @@ from tests.unit.manager.client import NoLocalImages
 from tests.unit.manager.swarm import Swarm, service_spec
 
 
-class Lossy(Client):
+class Direct(Client):
     def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
-        if path == "/networks":
-            return b"[]"
+        return b"[]" if path == "/networks" else super().request(method, path, *arguments, **query)
+
+
+class Lossy(Direct):
+    def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
         content = super().request(method, path, *arguments, **query)
         if path.endswith(("/create", "/update")):
             raise Unavailable("leadership was lost")
         return content
 
 
-def deploy(socket: Path, version: str) -> None:
-    spec = replace(service_spec("s_job", args=[version]), labels={STACK: "s"})
-    job = StackService(spec=replace(spec, mode=ServiceMode(replicated_job=ReplicatedJob())), after=[])
-    stack = Stack(name="s", services=[job], files=[File("secret", DependencySpec(name=version, data=b"a"))])
-    with Lossy(Target(f"unix://{socket}")) as client:
-        changes = Changes(client, stack, services_of(client, "s"), [])
-        changes.changed.add("s_job")
-        changes.prepare()
-        Rollout(client, changes, Progress(io.StringIO()), lambda: None, send_logins=False).run(None)
-
-
-async def test_each_change_is_made_once(tmp_path: Path) -> None:
+@contextlib.asynccontextmanager
+async def served(tmp_path: Path) -> AsyncIterator[tuple[Swarm, Target]]:
     async with Swarm(tmp_path) as swarm:
         host, socket = swarm.first, tmp_path / "api.sock"
         routes = [route for area in (overview, secret, task) for route in area.routes(host)]
-        app = App([*routes, *service.routes(host, NoLocalImages())], server_name="Shoal/test")
+        routes += [*service.routes(host, NoLocalImages()), *plan.routes(host, None, NoLocalImages())]
+        app = App(routes, server_name="Shoal/test")
         app.add_listener(await asyncio.get_running_loop().create_unix_server(app.protocol_factory(), str(socket)))
         try:
-            for version in ("one", "two"):
-                await asyncio.to_thread(deploy, socket, version)
+            yield swarm, Target(f"unix://{socket}")
         finally:
             await app.close()
-        job = await host.control().get_service("s_job")
-        assert job.job is not None
+
+
+def spec_of(name: str, version: str, replicas: int | None = None, **labels: str) -> ServiceSpec:
+    return replace(
+        service_spec(name, args=[version]),
+        labels={STACK: "s"} | labels,
+        mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)),
+        update_config=UpdateConfig(monitor=1),
+    )
+
+
+def deploy(client: Client, *specs: ServiceSpec, files=(), after_plan: Callable[[], None] = lambda: None, wait_s=20):
+    """Each service waits for those before it."""
+    services = [StackService(spec=spec, after=[s.name for s in specs[:index]]) for index, spec in enumerate(specs)]
+    changes = Changes(client, Stack(name="s", services=services, files=list(files)), services_of(client, "s"), [])
+    assert changes.check(show_values=True) == []
+    after_plan()
+    changes.prepare()
+    Rollout(client, changes, Progress(io.StringIO()), lambda: None, send_logins=False).run(wait_s)
+    return "\n".join(changes.lines)
+
+
+def change(target: Target, name: str, **fields: Any) -> None:
+    with Direct(target) as client:
+        found = services_of(client, "s")[name]
+        client.request("POST", f"/services/{found.id}/update", replace(found.spec, **fields), version=found.version)
+
+
+def scale(target: Target, replicas: int) -> None:
+    change(target, "s_web", mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)))
+
+
+async def test_each_change_is_made_once(tmp_path: Path) -> None:
+    def run() -> None:
+        for version in ("one", "two"):
+            job = replace(spec_of("s_job", version), mode=ServiceMode(replicated_job=ReplicatedJob()))
+            with Lossy(target) as client:
+                files = [File("secret", DependencySpec(name=version, data=b"a"))]
+                deploy(client, replace(job, update_config=None), spec_of("s_web", version), files=files, wait_s=None)
+
+    async with served(tmp_path) as (swarm, target):
+        await asyncio.to_thread(run)
+        control = swarm.first.control()
+        job, web = await control.get_service("s_job"), await control.get_service("s_web")
         assert (job.spec.task_template.container_spec.args, job.job.iteration) == (["two"], 1)
-        assert len(await host.control().list_dependencies("secret", {})) == 2
+        assert web.previous_spec.task_template.container_spec.args == ["one"]
+        assert len(await control.list_dependencies("secret", {})) == 2
+
+
+async def test_a_lost_request_is_repeated_although_the_service_was_scaled(tmp_path: Path) -> None:
+    class LosesFirstUpdate(Direct):
+        lost = False
+
+        def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
+            if path.endswith("/update") and not self.lost:
+                self.lost = True
+                scale(target, 3)
+                raise Unavailable("there is no leader")
+            return super().request(method, path, *arguments, **query)
+
+    def run() -> None:
+        with LosesFirstUpdate(target) as client:
+            deploy(client, spec_of("s_web", "one"))
+            deploy(client, spec_of("s_web", "two"))
+
+    async with served(tmp_path) as (swarm, target):
+        await asyncio.to_thread(run)
+        assert [task.spec.container_spec.args for task in await swarm.running("s_web")] == [["two"]] * 3
+
+
+@pytest.mark.parametrize("declared", [None, 1])
+async def test_scaling_after_the_plan_stays(tmp_path: Path, declared: int | None) -> None:
+    def run() -> None:
+        with Direct(target) as client:
+            deploy(client, spec_of("s_web", "one", declared))
+            deploy(client, spec_of("s_web", "two", declared), after_plan=lambda: scale(target, 3))
+
+    async with served(tmp_path) as (swarm, target):
+        await asyncio.to_thread(run)
+        assert [task.spec.container_spec.args for task in await swarm.running("s_web")] == [["two"]] * 3
+
+
+async def test_a_change_that_is_undone_during_the_deployment_fails_it(tmp_path: Path) -> None:
+    class Undone(Direct):
+        def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
+            if path.endswith("/create") and arguments[0].name == "s_late":
+                change(target, "s_web", labels={STACK: "s", "tier": "old"})
+            return super().request(method, path, *arguments, **query)
+
+    def run() -> None:
+        with Undone(target) as client, pytest.raises(InvalidArgument, match=r"Labels\.tier: new -> old"):
+            deploy(client, spec_of("s_web", "one", tier="new"), spec_of("s_late", "one"))
+
+    async with served(tmp_path) as (_, target):
+        await asyncio.to_thread(run)

@@ -1,0 +1,79 @@
+"""Keeps the settings of a service that an older docker CLI does not know. Pure.
+
+`docker service scale` and `docker service update` read the whole spec and send it back. A CLI drops every field that is
+newer than itself, which would replace the tasks, and run them without that setting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from api.types.since import Version
+from api.types.swarm import (
+    BindOptions,
+    ContainerSpec,
+    HealthCheck,
+    Mount,
+    Placement,
+    Privileges,
+    ResourceRequirements,
+    Resources,
+    TaskSpec,
+    TmpfsOptions,
+    VolumeOptions,
+)
+
+Part = TypeVar("Part", bound=msgspec.Struct)
+
+_KNOWN_SINCE: Final[Mapping[type, Mapping[str, Version]]] = {
+    ContainerSpec: {
+        "sysctls": (1, 40),
+        "capability_add": (1, 41),
+        "capability_drop": (1, 41),
+        "ulimits": (1, 41),
+        "oom_score_adj": (1, 46),
+    },
+    HealthCheck: {"start_interval": (1, 44)},
+    Privileges: {"seccomp": (1, 44), "app_armor": (1, 44), "no_new_privileges": (1, 44)},
+    BindOptions: {
+        "non_recursive": (1, 40),
+        "create_mountpoint": (1, 42),
+        "read_only_non_recursive": (1, 44),
+        "read_only_force_recursive": (1, 44),
+    },
+    VolumeOptions: {"subpath": (1, 45)},
+    TmpfsOptions: {"options": (1, 46)},
+    Resources: {"pids": (1, 41)},
+    ResourceRequirements: {"swap_bytes": (1, 52), "memory_swappiness": (1, 52)},
+    Placement: {"max_replicas": (1, 40)},
+}
+
+
+def with_unknown_fields(given: TaskSpec, stored: TaskSpec, version: Version) -> TaskSpec:
+    """`given`, from a CLI of this API version, with the newer fields of `stored`."""
+    return _restored(given, stored, version)
+
+
+def _restored(given: Part, stored: Part, version: Version) -> Part:
+    """A part that the client has removed, such as the health check, stays removed."""
+    changes: dict[str, Any] = {}
+    for name in given.__struct_fields__:
+        sent, kept = getattr(given, name), getattr(stored, name)
+        if version < _KNOWN_SINCE.get(type(given), {}).get(name, version):
+            changes[name] = sent or kept
+        elif isinstance(sent, msgspec.Struct) and isinstance(kept, msgspec.Struct):
+            changes[name] = _restored(sent, kept, version)
+        elif name == "mounts":
+            changes[name] = [_restored_mount(mount, kept, version) for mount in sent]
+    return replace(given, **changes)
+
+
+def _restored_mount(given: Mount, stored: list[Mount], version: Version) -> Mount:
+    for mount in stored:
+        if (mount.type, mount.source, mount.target) == (given.type, given.source, given.target):
+            return _restored(given, mount, version)
+    return given

@@ -1,0 +1,111 @@
+"""What other commands do to a stack of `shoal deploy`, with the docker CLI of today and that of Debian 12."""
+
+from __future__ import annotations
+
+import pytest
+
+from lab.paths import TOOLS
+from lab.wait import until
+from tests.integration.cli import Cli
+from tests.integration.shoald import Api
+from tests.integration.swarm.test_deploy import SLEEPER, api, project
+from tests.support.deploy import Project
+
+__all__ = ["api", "project"]
+pytestmark = pytest.mark.root
+
+RICH = """
+services:
+  app:
+    build: .
+    init: true
+    command: sleep 1d
+    oom_score_adj: 5
+    environment: {B: "1", A: "2"}
+    security_opt: ["no-new-privileges:true"]
+    ulimits: {nproc: 500, nofile: 1000}
+    tmpfs: ["/z:exec", "/a"]
+    volumes: ["zz:/data", "aa:/other", "/etc/hostname:/host:ro"]
+    secrets: [key]
+    healthcheck: {test: "true", interval: 100ms, start_period: 1s, start_interval: 100ms}
+    deploy: {update_config: {monitor: 300ms}, rollback_config: {monitor: 300ms}}
+volumes: {aa: , zz: }
+secrets: {key: {file: key}}
+"""
+BUILT = SLEEPER.replace("image: busybox", "build: .")
+
+
+def running(api: Api) -> list[dict]:
+    return [task for task in api.ok("GET", "/tasks") if task["Status"]["State"] == task["DesiredState"] == "running"]
+
+
+def wanted(api: Api) -> list[str]:
+    return sorted(task["ID"] for task in api.ok("GET", "/tasks") if task["DesiredState"] != "shutdown")
+
+
+def build_of(api: Api) -> str:
+    return api.ok("GET", "/services/s_app")["PinnedImage"]["ID"]
+
+
+def release(project: Project, version: str) -> None:
+    project.write({"Dockerfile": f"FROM busybox\nENV VERSION={version}\n"})
+
+
+@pytest.mark.parametrize("program", ["newer/usr/bin/docker", "root/usr/bin/docker"])
+def test_scaling_and_labels_restart_nothing(api: Api, project: Project, program: str) -> None:
+    docker = Cli(api, project.directory.parent, program=TOOLS / program)
+    project.write({"compose.yaml": RICH, "key": "k"})
+    release(project, "1")
+    project.deploy("s")
+    tasks, build = wanted(api), build_of(api)
+    release(project, "2")
+    project.docker("build", "-t", "s-app", str(project.directory))
+    docker("service", "scale", "-d", "s_app=1")
+    docker("service", "update", "-d", "--label-add", "team=blue", "s_app")
+    assert build_of(api) == build
+    release(project, "1")
+    output = project.deploy("s")
+    assert "its tasks stay" in output
+    assert [line.strip() for line in output.splitlines() if " -> " in line] == ["Labels.team: blue -> none"]
+    assert wanted(api) == tasks
+
+
+@pytest.mark.parametrize("by_shoal", [True, False])
+def test_a_rollback_holds_until_the_next_build(api: Api, project: Project, by_shoal: bool) -> None:
+    project.write({"compose.yaml": BUILT})
+    release(project, f"good-{by_shoal}")
+    project.deploy("s")
+    good = build_of(api)
+    release(project, f"bad-{by_shoal}")
+    project.deploy("s")
+    bad = build_of(api)
+    if by_shoal:
+        project.command("rollback", "s")
+    else:
+        project.docker("service", "rollback", "-d", "s_app")
+    for count in (2, 1):
+        project.docker("service", "scale", "-d", f"s_app={count}")
+    status, warning = project.docker.told("service", "update", "-d", "--force", "s_app")
+    assert (status, build_of(api)) == (0, good)
+    assert f"--image {bad}" in warning
+    release(project, f"fixed-{by_shoal}")
+    project.docker("build", "-t", "s-app", str(project.directory))
+    project.docker("service", "update", "-d", "--force", "s_app")
+    assert build_of(api) not in (good, bad)
+
+
+def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -> None:
+    def is_privileged() -> bool:
+        until(lambda: len(running(api)) == 1, timeout_s=30, what="one task")
+        container = running(api)[0]["Status"]["ContainerStatus"]["ContainerID"]
+        return api.ok("GET", f"/containers/{container}/json")["HostConfig"]["Privileged"]
+
+    project.write({"compose.yaml": SLEEPER + "    privileged: true\n"})
+    project.deploy("s")
+    assert is_privileged()
+    project.write({"compose.yaml": SLEEPER})
+    assert "its tasks will be replaced" in project.deploy("s")
+    assert not is_privileged()
+    assert "nothing would change" in project.deploy("s", "--dry-run")
+    project.command("rollback", "s")
+    assert is_privileged()
