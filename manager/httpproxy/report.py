@@ -122,7 +122,9 @@ def _refused(view: View, service: Service, routes: Sequence[HttpLabels], usages:
 
 
 def _listen_hint(routes: Sequence[HttpLabels]) -> str:
-    return f"check the label {PORT}, and that the program listens on 0.0.0.0:{_ports(routes)}"
+    return (
+        f"the program may be frozen; otherwise check the label {PORT}, and that it listens on 0.0.0.0:{_ports(routes)}"
+    )
 
 
 def _ports(routes: Sequence[HttpLabels]) -> str:

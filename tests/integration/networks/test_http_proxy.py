@@ -12,6 +12,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from aiohttp import web
 from msgspec.structs import replace
 
 from base.supervise import alongside
@@ -282,7 +283,7 @@ def test_a_taken_port_is_reported_and_retried(run: Run) -> None:
     run(test)
 
 
-def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run) -> None:
+def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run, caplog: pytest.LogCaptureFixture) -> None:
     health = "http://192.0.2.1/.well-known/shoal/health"
 
     async def test(node: Node) -> None:
@@ -293,6 +294,7 @@ def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run) -> None:
         assert (await node.task_of("http://plain.test/"), await node.status(health)) == (3, 503)
         assert not await node.apply(shop)
         assert (await node.task_of("https://shop.test/"), await node.status(health)) == (2, 200)
+        assert "replacing the HTTP proxy" not in caplog.text
 
     run(test)
 
@@ -354,6 +356,24 @@ def test_a_route_moves_to_the_higher_priority_once_that_service_has_a_task(run: 
                 await node.apply(blue, service("green", "shop.test", 3, priority=priority))
                 assert await node.task_of("http://shop.test/") == task
         assert (set(answers), node.pid) == ({2, 3}, pid)
+
+    run(test)
+
+
+def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async def hang(request):
+            await node.release.wait()
+            return web.Response(text="5")
+
+        await node.apply(service("shop", "shop.test", 2), service("hung", "hung.test", 5))
+        async with (
+            node.serving(5, hang),
+            node.request("http://shop.test/stream"),
+            alongside(node.task_of("http://hung.test/")),
+        ):
+            await until(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
+            node.release.set()
 
     run(test)
 

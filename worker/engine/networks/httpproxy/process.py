@@ -95,6 +95,7 @@ class HaproxyProcess:
         self._routes: dict[str, str] = {}
         self._servers: dict[tuple[str, str], bool] = {}
         self._certificates: set[str] = set()
+        self._has_tls = False
         self._backends: set[str] = set()
         self._unused: list[str] = []
         """Backends without a route, a server or a counted request."""
@@ -147,7 +148,8 @@ class HaproxyProcess:
         self._fds = [int(fd) for fd in fds]
         self._routes = await self.api.routes()
         self._servers = await self.api.servers()
-        self._certificates = await self.api.certificates()
+        certificates = await self.api.certificates()
+        self._has_tls, self._certificates = certificates is not None, certificates or set()
         used = {*config.backends_in(self._routes).values(), *(backend for backend, _ in self._servers)}
         counts = await self.api.counters()
         self._backends = set(counts)
@@ -228,7 +230,8 @@ class HaproxyProcess:
         }
         await self._enable_servers(servers)
         try:
-            await self._add_certificates(desired.certificates)
+            if self._has_tls:  # otherwise the first certificate starts a new process
+                await self._add_certificates(desired.certificates)
             await self._write_routes(config.map_entries(desired, backends))
         finally:  # tasks leave the proxy even if it refuses a certificate
             await self._disable_servers(servers, desired.idle_servers)

@@ -28,6 +28,10 @@ class Counters(NamedTuple):
     """The other responses."""
     unconnected: int
     """Requests for which no task accepted a connection."""
+    forwarded: int = 0
+    """Requests that were passed to its present servers."""
+    begun: int = 0
+    """Responses that these servers have begun. The counts above include a response only when it has ended."""
 
 
 class RuntimeApi:
@@ -92,18 +96,34 @@ class RuntimeApi:
         tasks = (row for row in rows if len(row) > 6 and row[0] != "#" and row[1] != config.ONCE)
         return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in tasks}
 
-    async def certificates(self) -> set[str]:
+    async def certificates(self) -> set[str] | None:
+        """None if the process does not listen for TLS."""
         lines = (await self.request(f"show ssl crt-list {config.CERTIFICATES}")).splitlines()
+        if not lines or not lines[0].startswith("#"):
+            return None
         return {Path(line.split()[0]).stem for line in lines if line.startswith(config.CERTIFICATE_DIRECTORY + "/")}
 
     async def counters(self) -> dict[str, Counters]:
         """By backend."""
-        rows = csv.DictReader((await self.request("show stat -1 2 -1")).removeprefix("# ").splitlines())
-        return {row["pxname"]: _counters(row) for row in rows if row["pxname"] != config.ONCE}
+        backends_and_servers = await self.request("show stat -1 6 -1")
+        rows: dict[str, list[dict[str, str]]] = {}
+        for row in csv.DictReader(backends_and_servers.removeprefix("# ").splitlines()):
+            rows.setdefault(row["pxname"], []).append(row)
+        return {name: _counters(own) for name, own in rows.items() if name != config.ONCE}
 
 
-def _counters(row: dict[str, str]) -> Counters:
-    def total(*names: str) -> int:
-        return sum(int(row[name] or 0) for name in names)
+def _counters(rows: list[dict[str, str]]) -> Counters:
+    backend = [row for row in rows if row["svname"] == "BACKEND"]
+    servers = [row for row in rows if row["svname"] != "BACKEND"]
 
-    return Counters(total("stot"), total("hrsp_5xx"), total("hrsp_2xx", "hrsp_3xx", "hrsp_4xx"), total("econ"))
+    def total(of: list[dict[str, str]], *names: str) -> int:
+        return sum(int(row[name] or 0) for row in of for name in names)
+
+    return Counters(
+        requests=total(backend, "stot"),
+        errors=total(backend, "hrsp_5xx"),
+        answered=total(backend, "hrsp_2xx", "hrsp_3xx", "hrsp_4xx"),
+        unconnected=total(backend, "econ"),
+        forwarded=total(servers, "stot"),
+        begun=total(servers, "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx"),
+    )

@@ -25,7 +25,7 @@ import msgspec
 from api.errors import Internal, ShoalError
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import HostCertificate, HttpListeners, HttpUsers
-from api.types.usage import ProxyUsage, RequestCounts
+from api.types.usage import ForwardedCounts, ProxyUsage, RequestCounts
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import busy
 from base.unprivileged import User
@@ -95,11 +95,14 @@ class HttpProxy:
             return None
         error = self._error or next(iter(self._certificates.rejected.values()), "")
         counts: dict[str, RequestCounts] = {}
+        forwarded: dict[str, ForwardedCounts] = {}
         for pool, each in self._counters.items():
+            passed, begun = forwarded.get(service_of(pool), (0, 0))
+            forwarded[service_of(pool)] = ForwardedCounts(passed + each.forwarded, begun + each.begun)
             requests, errors = counts.get(service_of(pool), (0, 0))
             counts[service_of(pool)] = RequestCounts(requests + each.requests, errors + each.errors)
         unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
-        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable))
+        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable), forwarded=forwarded)
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
