@@ -10,6 +10,7 @@ import asyncio
 import logging
 import random
 import secrets
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,7 @@ from api.rpc.swarm_methods import (
 )
 from api.types.objects import Cluster, Node
 from api.types.overview import Problem
+from api.types.usage import NodeUsage
 from base.clock import Clock
 from base.supervise import OnFailure, supervised
 from ca.authorities import Authorities
@@ -76,6 +78,7 @@ from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.reaper import Reaper
 from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
 from manager.overview.watch import OverviewWatch
+from manager.problems.contacts import ask_managers
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.problemlist import PROBLEM_TIMES, ProblemList
 from manager.problems.rules import Split
@@ -129,10 +132,12 @@ class Manager:
         founding: Bootstrap | None = None,
         join_addrs: tuple[str, ...] = (),
         sealer: KeySealer | None = None,
+        local_usage: Callable[[], NodeUsage | None] = lambda: None,
     ) -> None:
         """
         Args:
             sealer: seals the keys of the log, if the swarm has autolock.
+            local_usage: this node's report of its proxy and its probes, for times without a leader.
             founding: the swarm to found, without a log.
             join_addrs: managers to ask for membership, without a log and without a swarm to found.
         """
@@ -142,6 +147,7 @@ class Manager:
         self._founding = founding
         self._join_addrs = join_addrs
         self._sealer = sealer
+        self._local_usage = local_usage
         self._tls = ServerTls(identity, Authorities.root_only(identity.cluster_id, identity.root_pem), clock)
         self._transport = GrpcTransport(
             channel_factory=self._channel, own_addr=config.advertise_addr, allow=self._speaks_for
@@ -372,6 +378,8 @@ class Manager:
             node_health,
             self._split,
             self._config.state_dir / PROBLEM_TIMES,
+            partial(ask_managers, self.store, self._identity.node_id, self._channel),
+            self._local_usage,
         )
         ours: ops.Handlers = {
             ops.GetProblemTimes: problem_list.get_times,

@@ -127,6 +127,9 @@ class SwarmMember:
         seeds = [*([state.advertise_addr] if identity.role == "manager" else []), *state.remote_managers]
         rng = random.Random(secrets.randbits(128))
         self.peers = PeerChannel(lambda: self.identity, self._manager_addrs, self.connect, clock, peer_port)
+        self._usage = HostStats(
+            directory, engine.http_proxy_usage, engine.unreachable_nodes, engine.network_usage, lambda: self.findings
+        )
         self.agent = Agent(
             node_id=identity.node_id,
             description=lambda: msgspec.structs.replace(
@@ -139,13 +142,7 @@ class SwarmMember:
             clock=clock,
             rng=rng,
             heard=self._heard,
-            usage=HostStats(
-                directory,
-                engine.http_proxy_usage,
-                engine.unreachable_nodes,
-                engine.network_usage,
-                lambda: self.findings,
-            ),
+            usage=self._usage,
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
             lease_file=spare.with_name("lease"),
@@ -411,6 +408,7 @@ class SwarmMember:
             founding=founding,
             join_addrs=tuple(self.state.remote_managers),
             sealer=self._sealer,
+            local_usage=self._usage,
         )
         ready = asyncio.Event()
         task = self._owner.supervise(

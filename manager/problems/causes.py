@@ -10,12 +10,20 @@ from msgspec.structs import replace
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet
+from base.clock import NS, parse_time
 from manager.orchestrator.slots import meets
-from manager.spec.checks import check_of, key
+from manager.spec.checks import as_warning, check_of, key
 from manager.store.view import View
 
+PLANNED_NS: Final = 10 * 60 * NS
+"""For this long, a drain excuses a site that is down."""
+_NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled")
+"""These have waited already."""
+_SEEN_WITHOUT_LEADER: Final = ("node-down", "site-down", "route", "http-errors")
 _OF_SAME_OBJECT: Final = {
-    "site-down": ("crash-loop", "missing-tasks"),
+    "site-down": ("crash-loop", "missing-tasks", "route"),
+    "no-success": ("run-failed", "run-overdue", "missing-tasks"),
+    "update-stalled": ("crash-loop", "missing-tasks"),
     "http-errors": ("route", "crash-loop"),
     "route": ("crash-loop",),
     "update": ("crash-loop", "missing-tasks"),
@@ -30,10 +38,10 @@ _OF_SAME_OBJECT: Final = {
 """By check: the checks that explain it. There are no cycles."""
 
 
-def grouped(view: View, problems: Sequence[Problem]) -> list[Problem]:
+def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
     """The problems without a known cause, faults first, each with all its consequences."""
     by_key = _by_key(problems)
-    causes = {name: next((key for key in _causes(view, each) if key in by_key), "") for name, each in by_key.items()}
+    causes = {name: _cause(view, problem, by_key) for name, problem in by_key.items()}
     groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
     for name, problem in by_key.items():
         root = name
@@ -41,7 +49,7 @@ def grouped(view: View, problems: Sequence[Problem]) -> list[Problem]:
             root = causes[root]
         if root != name:
             groups[root].append(problem)
-    found = [_group(by_key[name], consequences) for name, consequences in groups.items()]
+    found = [_group(by_key[name], consequences, now) for name, consequences in groups.items()]
     return sorted(found, key=lambda each: each.severity != FAULT)
 
 
@@ -55,24 +63,39 @@ def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     return found
 
 
-def _group(cause: Problem, consequences: list[Problem]) -> Problem:
-    """What follows from a planned absence is planned too. Otherwise the worst member decides."""
+def _group(cause: Problem, consequences: list[Problem], now: int) -> Problem:
+    """What follows from a planned absence is planned too, for a time. The worst member decides for the group."""
     if check_of(cause) in ("node-down", "missing-tasks") and cause.severity == WARNING:
-        consequences = [replace(each, severity=WARNING) for each in consequences]
-    elif check_of(cause) != "no-leader" and any(each.severity == FAULT for each in consequences):
+        consequences = [as_warning(problem) if _is_excused(problem, now) else problem for problem in consequences]
+    if any(problem.severity == FAULT for problem in consequences):
         cause = replace(cause, severity=FAULT)
     return replace(cause, consequences=consequences)
+
+
+def _is_excused(problem: Problem, now: int) -> bool:
+    if check_of(problem) == "site-down" and problem.since:
+        return now - parse_time(problem.since) < PLANNED_NS
+    return check_of(problem) not in _NEVER_PLANNED
+
+
+def _cause(view: View, problem: Problem, by_key: Mapping[str, Problem]) -> str:
+    """Empty if none is known. A fault comes first, so that a planned absence does not excuse what a fault causes."""
+    leaderless = by_key.get(key("no-leader"))
+    if leaderless is not None and leaderless.severity == FAULT and check_of(problem) in _SEEN_WITHOUT_LEADER:
+        return leaderless.key
+    causes = [name for name in _causes(view, problem) if name in by_key]
+    return min(causes, key=lambda name: by_key[name].severity != FAULT, default="")
 
 
 def _causes(view: View, problem: Problem) -> Iterator[str]:
     """The keys of possible causes, the most likely first."""
     check = check_of(problem)
-    if check == "node-down" and problem.severity == FAULT:
-        yield key("no-leader")
     service = view.get(Service, problem.id) if problem.kind == "service" else None
     if service is not None:
         yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
         yield from _of_hosts(view, service, check)
+    if check == "no-backup":
+        yield key("backup", problem.key.partition("/")[2])
     yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
 
 
@@ -96,7 +119,7 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
         yield from (task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING)
     elif check == "volume-left":
         yield problem.key.rpartition("/")[2]
-    elif check in ("volume-home", "volume-move", "standby", "backup"):
+    elif check in ("volume-home", "volume-move", "standby", "backup", "no-backup"):
         for each in view.all(VolumeSet):
             if any(member.service == service.spec.name for member in each.members):
                 yield each.node_id

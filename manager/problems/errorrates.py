@@ -61,7 +61,7 @@ class ErrorRates:
             for service_id, series in self._series.items()
             if series.last_good - series.last_bad < RECOVERY_NS
             and now - series.last_bad < IDLE_NS
-            and _serves(view, service_id)
+            and serves(view, service_id)
         }
 
     def _increases(self, usages: Mapping[str, NodeUsage]) -> dict[str, tuple[int, int]]:
@@ -83,17 +83,18 @@ class ErrorRates:
             until = series.last_bad if series.last_good > series.last_bad else now
             service = view.get(Service, service_id)
             if service is not None and series.errors >= ERRORS_MIN and until - series.first_bad >= LASTING_NS:
-                name = service.spec.name
+                # A request is counted when it begins, so its error may be in a later reading.
+                name, requests = service.spec.name, max(series.requests, series.errors)
                 yield service_problem(
                     "http-errors",
                     service,
-                    f"{name} fails {min(series.errors / series.requests, 1):.0%} of its requests",
-                    f"{series.errors} of {series.requests} requests in {span(now - series.first_bad)} got status 5xx",
+                    f"{name} fails {series.errors / requests:.0%} of its requests",
+                    f"{series.errors} of {requests} requests in {span(now - series.first_bad)} got status 5xx",
                     f"see the requests with shoal logs --access {name}, and its output with shoal logs {name}",
                 )
 
 
-def _serves(view: View, service_id: str) -> bool:
+def serves(view: View, service_id: str) -> bool:
     """Otherwise the proxy itself responds with 503, which is intended or a problem of its own."""
     service = view.get(Service, service_id)
     routes = httplabels.routes(service.spec.labels) if service is not None else ()

@@ -127,19 +127,24 @@ def run_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterator[
     yield from _overdue(service, now)
 
 
-def _failure(tasks: Sequence[Task]) -> Task | None:
-    """A failed task of the newest run that has a result."""
+def slots_by_run(tasks: Sequence[Task]) -> list[list[list[Task]]]:
+    """The newest run first. Each has its slots, and each slot its tasks with the newest last."""
     by_run: dict[int, dict[object, list[Task]]] = {}
     for task in sorted(tasks, key=lambda task: task.meta.created_at):
         number = task.spec.force_update if task.job_iteration is None else task.job_iteration
         by_run.setdefault(number, {}).setdefault(task.slot or task.node_id, []).append(task)
-    for _, slots in sorted(by_run.items(), reverse=True):
-        for slot in slots.values():
+    return [list(by_run[number].values()) for number in sorted(by_run, reverse=True)]
+
+
+def _failure(tasks: Sequence[Task]) -> Task | None:
+    """A failed task of the newest run that has a result."""
+    for slots in slots_by_run(tasks):
+        for slot in slots:
             ended = [task for task in slot if task.status.state in SELF_ENDED and not lost_with_node(task)]
             first_retry = len(ended) == 1 and any(task.wanted for task in slot)
             if ended and ended[-1].status.state in FAILURES and not first_retry:
                 return ended[-1]
-        if all(slot[-1].status.state is TaskState.COMPLETE for slot in slots.values()):
+        if all(slot[-1].status.state is TaskState.COMPLETE for slot in slots):
             return None
     return None
 
@@ -159,7 +164,6 @@ def _overdue(service: Service, now: int) -> Iterator[Problem]:
         service,
         f"The scheduled run of {name} has not ended after {span(now - run.started_at)}",
         f"later runs {'are skipped' if table.overlap == 'skip' else 'wait'} until it ends",
-        f"see its output: docker service logs {name}. docker service update -d --force {name} replaces it, and the "
-        f"label {cron.OVERLAP}=replace does so at each scheduled time",
+        f"see its output: docker service logs {name}. docker service update -d --force {name} replaces it",
     )
     yield problem if now >= min(table.next(missed), missed + OVERDUE_MAX_NS) else as_warning(problem)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,8 @@ from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.problems.causes import grouped
 from manager.problems.errorrates import ErrorRates
+from manager.problems.hungsites import HungSites
+from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.rules import Observations, Split, is_sound, judge, of_service
 from manager.problems.starttimes import StartTimes
@@ -51,8 +53,14 @@ class ProblemList:
         node_health: NodeHealth,
         split: Callable[[], Split] = Split,
         path: Path | None = None,
+        ask_managers: Callable[[], Awaitable[Contacts]] | None = None,
+        own_usage: Callable[[], NodeUsage | None] = lambda: None,
     ) -> None:
-        """`leader`: the Raft id of the leading manager, as known here; 0 without a leader. `path`: for start times."""
+        """`leader`: the Raft id of the leading manager, as known here; 0 without a leader. `path`: for start times.
+        The last two replace the leader's facts while there is none."""
+        self._ask_managers = ask_managers
+        self._own_usage = own_usage
+        self._contacts = Contacts()
         self._store = store
         self._leader = leader
         self._node_health = node_health
@@ -60,6 +68,7 @@ class ProblemList:
         self._path = path
         self.start_times = StartTimes()
         self._error_rates = ErrorRates()
+        self._hung_sites = HungSites()
         self._reports: dict[str, tuple[float, NodeUsage]] = {}
         """By node: its last report, and when it was fetched."""
         self._watch: Watch | None = None
@@ -77,7 +86,9 @@ class ProblemList:
                     await asyncio.sleep(LOOK_S)
                     self._suspect(await watch.next(0))
                     await self._ask_leader()
-                    self._error_rates.read(self._store.view(), self._usages(), self._store.clock.now_ns())
+                    await self._look_around()
+                    for counters in (self._error_rates, self._hung_sites):
+                        counters.read(self._store.view(), self._usages(), self._store.clock.now_ns())
                     await self.look()
                     if (times := dict(self.start_times.times)) != saved:
                         await asyncio.to_thread(_save, self._path, saved := times)
@@ -118,7 +129,7 @@ class ProblemList:
 
     def _listed(self, view: View, found: Iterable[Problem]) -> list[Problem]:
         now = self._store.clock.now_ns()
-        problems = grouped(view, self.start_times.stamped(found, now))
+        problems = grouped(view, self.start_times.stamped(found, now), now)
         self.start_times.count(problems, now)
         return problems
 
@@ -143,6 +154,14 @@ class ProblemList:
                 self._keep(await self._node_health.usages())
                 self.start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
 
+    async def _look_around(self) -> None:
+        if self._leader() or self._ask_managers is None:
+            self._contacts = Contacts()
+            return
+        self._contacts = await self._ask_managers()
+        if (usage := self._own_usage()) is not None:
+            self._keep({self._contacts.own: usage})
+
     def _keep(self, usages: ops.Usages) -> None:
         now, view = self._store.clock.monotonic(), self._store.view()
         self._reports = {
@@ -157,10 +176,11 @@ class ProblemList:
         return {node_id: usage for node_id, (_, usage) in self._reports.items()}
 
     def _observations(self) -> Observations:
-        usages = self._usages()
-        errors = list(self._error_rates.problems(self._store.view(), self._store.clock.now_ns()))
+        view, now, leader = self._store.view(), self._store.clock.now_ns(), self.leading()
+        errors = [*self._error_rates.problems(view, now), *self._hung_sites.problems(view, now)]
+        silent = self._node_health.silent if leader or not self._contacts.own else self._contacts.unreachable
         return Observations(
-            self.leading(), self._node_health.silent, usages, self.start_times.times, self._split(), errors
+            leader, silent, self._usages(), self.start_times.times, self._split(), errors, self._contacts
         )
 
 

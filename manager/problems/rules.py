@@ -17,6 +17,7 @@ from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service,
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from api.wire import httplabels
+from api.wire.hints import hint as hint_for
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
 from manager.cron import schedule as cron
@@ -27,12 +28,13 @@ from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
-from manager.problems import failures
+from manager.problems import failures, stalls
 from manager.problems.alertproblems import alert_problems
 from manager.problems.datapaths import path_problems
 from manager.problems.failures import TOLERANCE_NS
 from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
+from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import moves, services_with_data
 from manager.problems.publishedports import port_problems
 from manager.spec import updatestatus
@@ -47,6 +49,8 @@ DOWNS: Final = 3
 DOWNS_NS: Final = 30 * 60 * NS
 DRAINED_MANAGER_NS: Final = 60 * NS
 """Many managers are drained permanently, so a drain excuses only a short absence."""
+NO_TASK_NS: Final = 45 * NS
+"""A site that has served may wait this long for a task to start: a minute, with the grace period of `site-down`."""
 MOVE_NS: Final = 60 * NS
 """For a task that waits for the last step of its volume's move."""
 ROLLBACK_NS: Final = 24 * 60 * 60 * NS
@@ -86,17 +90,23 @@ class Observations(msgspec.Struct, frozen=True):
     """By key: the start times of known problems, ns."""
     split: Split = Split()
     http_errors: Sequence[Problem] = ()
-    """From `ErrorRates`."""
+    """From `ErrorRates` and `HungSites`."""
+    contacts: Contacts = Contacts()
+    """Only without a leader."""
 
 
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; not yet grouped by cause."""
-    found = [*_leaderless(observations), *_split(view, observations.split), *_nodes(view, observations, now)]
+    found: list[Problem] = []
+    if not observations.leader:
+        found += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
+    found += [*_split(view, observations.split), *_nodes(view, observations, now)]
     found += _background(view, observations)
     found += proxy_problems(view, observations.usages)
     found += observations.http_errors
     found += host_problems(view, observations.usages)
-    found += path_problems(view, observations.usages, now)
+    if not observations.contacts.unreachable:  # lost hosts would look like a firewall, since nobody marks them down
+        found += path_problems(view, observations.usages, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
     found += alert_problems(view)
@@ -106,21 +116,10 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
     """Whether requests fail because the service's nodes reboot, although they do not count as down yet."""
-    if check_of(problem) not in ("route", "http-errors"):
+    if check_of(problem) not in ("route", "http-errors", "site-down"):
         return False
     nodes = [view.get(Node, task.node_id) for task in view.tasks_of_service(problem.id) if task.wanted]
     return bool(nodes) and all(node is not None and now < node.away_until for node in nodes)
-
-
-def _leaderless(observations: Observations) -> Iterator[Problem]:
-    if not observations.leader:
-        yield swarm_problem(
-            "no-leader",
-            what="The swarm has no leader",
-            why="changes fail until a majority of the managers is back; tasks keep running",
-            hint="bring managers back, and run shoald doctor on each: the others may have a leader that this one can't "
-            "reach. Only if most managers are lost permanently: docker swarm init --force-new-cluster",
-        )
 
 
 def _split(view: View, split: Split) -> Iterator[Problem]:
@@ -201,8 +200,9 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
     """A fault, unless the node announced its stop or was drained."""
     name, manager = _name(node), node.manager_status is not None
     if ready := node.status.state is NodeState.READY:
-        what, why = f"Manager {name} is unreachable", ["it does not respond to the leader"]
-        hint = "run shoald doctor on that node, and check that no firewall blocks its swarm port"
+        asker = "the leader" if observations.leader else _name_of(view, observations.contacts.own)
+        what, why = f"Manager {name} is unreachable", [f"it does not respond to {asker}"]
+        hint = "run shoal doctor on that node, and check that no firewall blocks its swarm port"
     else:
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
@@ -230,7 +230,8 @@ def _spare_managers(view: View, observations: Observations) -> int:
 def _hint_for_lost(view: View, node: Node) -> str:
     if services := services_with_data(view, node.id):
         return f"start its shoald: it has the local volumes of {', '.join(services)}, which are empty on other nodes"
-    return f"start its shoald; if the node won't come back: docker node rm --force {_name(node)}"
+    demote = f"docker node demote {_name(node)}, then " if node.manager_status is not None else ""
+    return f"start its shoald; if the node won't come back: {demote}docker node rm --force {_name(node)}"
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:
@@ -318,19 +319,23 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             "update", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
         )
     elif status is not None and status.failure and now - status.started_at < ROLLBACK_NS:
+        hints = [hint_for(task) for task in tasks if task.status.err and task.status.err in status.failure]
+        advice = next(filter(None, hints), f"see the output: docker service logs {name}")
         yield problem(
             "update",
             f"The update of {name} failed, and was rolled back",
             status.failure,
-            f"see the output: docker service logs {name}. Fix the cause and update again; any change of the service "
-            "ends this report",
+            f"{advice}. Fix the cause and update again; any change of the service ends this report",
         )
     if failures.runs_to_end(service):
         found = [*failures.run_problems(service, tasks, now), *_missing(view, service, tasks, now)]
+        found += stalls.schedule_problems(service, tasks, now)
     else:
         found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
-        found += _site_down(view, service, tasks, explained=bool(found))
+        found += _site_down(view, service, tasks, now, explained=bool(found))
     yield from found
+    yield from stalls.update_problems(service, tasks, now)
+    yield from stalls.backup_problems(service, now)
     for (node_id, cause), held in _held_evictions(tasks, now).items():
         first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
         what = (
@@ -382,22 +387,33 @@ def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> I
 
 
 def _awaits_activation(view: View, task: Task) -> bool:
-    """Whether the task can run only on nodes that a user has drained or paused."""
+    """Whether the task waits for a node that a user has drained or paused."""
     if node_id := task.home or ("" if task.slot else task.node_id):
         nodes = [node for node in view.all(Node) if node.id == node_id]
     else:
         nodes = [node for node in view.all(Node) if meets(node, task.spec)]
+        placed = [other for other in view.tasks_of_slot(task.service_id, task.slot, "") if other.node_id]
+        last = max(placed, key=lambda other: other.meta.created_at, default=None)
+        # The other nodes have no room for a task that a drain has stopped.
+        if last is not None and task.status.state is TaskState.PENDING:
+            nodes = [node for node in nodes if node.id == last.node_id and node.spec.availability == "drain"] or nodes
     return bool(nodes) and all(node.spec.availability != "active" for node in nodes)
 
 
-def _site_down(view: View, service: Service, tasks: Sequence[Task], *, explained: bool) -> Iterator[Problem]:
-    """Not while a task only starts. `explained`: the service's tasks have a problem."""
+def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
+    """Not during the first start, or a quick replacement. `explained`: the service's tasks have a problem."""
     routes = httplabels.routes(service.spec.labels)
     if not routes or routes[0].policy.maintenance:
         return
-    if any(task.status.state is TaskState.RUNNING and not task.unreachable for task in tasks):
+    # The last status of a task on a lost node stays, also if the task was to stop.
+    nodes = [
+        view.get(Node, task.node_id)
+        for task in tasks
+        if task.status.state is TaskState.RUNNING and not task.unreachable
+    ]
+    if any(node is None or node.status.state is not NodeState.DOWN for node in nodes):
         return
-    if explained or any(task.wanted and task.crashes for task in tasks):
+    if explained or any(task.wanted and task.crashes for task in tasks) or _stays_without_task(service, tasks, now):
         name = service.spec.name
         yield service_problem(
             "site-down",
@@ -406,6 +422,18 @@ def _site_down(view: View, service: Service, tasks: Sequence[Task], *, explained
             f"no task of {name} is running and healthy, so requests get a 503",
             f"see why with docker service ps --no-trunc {name}",
         )
+
+
+def _stays_without_task(service: Service, tasks: Sequence[Task], now: int) -> bool:
+    """Whether a service that has served has had no running task for too long, whatever the reason."""
+    ends = [task.status.timestamp for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
+    replicated = service.spec.mode.replicated
+    if not ends or (replicated is not None and replicated.replicas == 0):
+        return False
+    if created := [task.meta.created_at for task in tasks if task.wanted]:
+        return now - max(*ends, min(created)) > NO_TASK_NS
+    # A global service has no task while its nodes are drained or reboot.
+    return now - max(ends) > (NO_TASK_NS if replicated is not None else LONG_NS)
 
 
 def _is_leaving(task: Task) -> bool:
@@ -454,6 +482,8 @@ def is_sound(view: View, service: Service) -> bool:
     tasks = view.tasks_of_service(service.id)
     status = service.update_status
     if (status is not None and (status.state in PAUSED or status.failure)) or failures.runs_to_end(service):
+        return False
+    if updatestatus.under_way(service):
         return False
     if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
         return False

@@ -9,6 +9,7 @@ import ssl
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,8 @@ from manager.alerts import decide, loop, senders
 from manager.alerts.api import AlertsApi
 from manager.controlapi.featurelevel import kept
 from manager.problems import starttimes
+from manager.problems.contacts import ask_managers
+from manager.problems.leaderless import Contacts
 from manager.spec.checks import CHECKS, swarm_problem
 from tests.unit.authority import Authority
 from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec
@@ -118,7 +121,7 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
     def of_first() -> list[str]:
         bodies = [body for name, _, body in hook.requests if name == "ops" and body["Problems"]]
         ours = [body for body in bodies if body["Manager"] == bodies[0]["Manager"]]
-        return [body["Status"] for body in ours if body["Problems"][0]["Key"] == "no-leader"]
+        return [body["Status"] for body in ours if any(each["Key"] == "no-leader" for each in body["Problems"])]
 
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
@@ -128,7 +131,8 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
         )
         await swarm.until(lambda: ("beat", 200, None) in hook.requests)
         await second.stop_manager()
-        await swarm.until(lambda: hook.got("ops", "no-leader"))
+        await swarm.until(lambda: hook.got("ops", f"node-down/{second.identity.node_id}"))
+        assert "m1 has no leader, and cannot reach m2" in hook.requests[-1][2]["Title"]
         beats = hook.requests.count(("beat", 200, None))
         (record,) = tmp_path.rglob(loop.QUORUM_ALERTS)
         await swarm.until(lambda: "delivered_at" in record.read_text())
@@ -138,7 +142,8 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
         assert hook.requests.count(("beat", 200, None)) == beats
         await second.start_manager()
         await swarm.until(lambda: "resolved" in of_first())
-        assert of_first() == ["firing", "resolved"]
+        # The lost manager may be found after the first message.
+        assert of_first() in (["firing", "resolved"], ["firing", "firing", "resolved"])
 
 
 @pytest.mark.parametrize(
@@ -253,6 +258,18 @@ async def test_silent_mail_servers_do_not_hold_up_other_blocking_work() -> None:
             await asyncio.to_thread(int)
             assert not sending.done()
         writers[0].close()
+
+
+async def test_a_manager_learns_which_others_respond_and_have_a_leader(tmp_path: Path) -> None:
+    async with Swarm(tmp_path) as swarm:
+        first, second, third = swarm.first, await swarm.add_manager("m2"), await swarm.add_manager("m3")
+        one, two, three = (host.identity.node_id for host in (first, second, third))
+        ask = partial(ask_managers, second.manager.store, two, second._connect)
+        assert await ask() == Contacts(two, led=frozenset([one, three]))
+        await first.kill()
+        await second.kill()
+        await swarm.until(lambda: not third.control_raft().status().leader_id)
+        assert await ask() == Contacts(two, unreachable=frozenset([one]))
 
 
 async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: Path, hook: Hook) -> None:

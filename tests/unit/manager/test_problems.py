@@ -136,7 +136,10 @@ def test_a_paused_update_says_how_far_it_came() -> None:
     (found,) = of_service(view(web, *tasks), web, NOW)
     assert (found.about, found.what, found.why) == ("updates", "web: update paused at 2 of 2 tasks", status.message)
     assert not is_sound(view(web, *tasks), web)
-    assert said(*tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating"))) == []
+    assert (
+        said(*tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating", started_at=NOW)))
+        == []
+    )
 
 
 def nodes(*items: Node, **observations: Any) -> list[Problem]:

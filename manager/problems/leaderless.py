@@ -1,0 +1,72 @@
+"""What a manager without a leader sees by itself. Its copy of the store may be out of date. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+import msgspec
+
+from api.types.objects import Node, Service, TaskState
+from api.types.overview import Problem
+from api.types.usage import NodeUsage
+from api.wire import httplabels
+from manager.problems.datapaths import listed
+from manager.spec.checks import service_problem, swarm_problem
+from manager.spec.underlay import underlay
+from manager.store.view import View
+
+
+class Contacts(msgspec.Struct, frozen=True):
+    """The results of asking the other managers for their leader. All fields are IDs of nodes."""
+
+    own: str = ""
+    unreachable: frozenset[str] = frozenset()
+    led: frozenset[str] = frozenset()
+    """Those that have a leader."""
+
+
+def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None) -> Iterator[Problem]:
+    """`usage`: this node's own report."""
+    here = _names(view, [contacts.own]) or "This manager"
+    cut_off = {node.id for node in view.all(Node) if usage is not None and underlay(node) in usage.unreachable}
+    at_risk = []
+    for service in view.all(Service):
+        routes = httplabels.routes(service.spec.labels)
+        if not routes or routes[0].policy.maintenance:
+            continue
+        tasks = view.tasks_of_service(service.id)
+        nodes = {task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
+        if nodes and nodes <= cut_off:
+            what = f"The site {routes[0].hosts[0]} is down at {here}"
+            yield service_problem("site-down", service, what, f"its tasks on {_names(view, nodes)} are unreachable")
+        elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
+            at_risk.append(routes[0].hosts[0])
+    yield _no_leader(view, contacts, here, at_risk)
+
+
+def _no_leader(view: View, contacts: Contacts, here: str, at_risk: Collection[str]) -> Problem:
+    managers = sum(node.manager_status is not None for node in view.all(Node))
+    lost = _names(view, contacts.unreachable)
+    stopped = "no lost task is replaced, and no schedule or backup runs"
+    if contacts.led:
+        why = f"{_names(view, contacts.led)} has one, so the swarm goes on without {here}"
+        hint = f"check the network and firewall of {here}"
+    elif len(contacts.unreachable) > managers // 2:
+        why = f"if those managers are down, {stopped}; if only {here} is cut off, the swarm goes on without it"
+        hint = f"run docker node ls on {lost}: if it works there, check the network of {here}; otherwise start them"
+    else:
+        # No group of managers that is out of sight can have a quorum.
+        why = f"until a majority of the managers is back, changes fail, {stopped}"
+        hint = (
+            "bring managers back, and run shoal doctor on each. Only if they are lost permanently: "
+            "docker swarm init --force-new-cluster"
+        )
+    if at_risk:
+        why = f"{listed(at_risk)} may be down, with all tasks on unreachable nodes; {why}"
+    if lost:
+        return swarm_problem("no-leader", f"{here} has no leader, and cannot reach {lost}", why, hint)
+    return swarm_problem("no-leader", f"{here} has no leader" if contacts.led else "The swarm has no leader", why, hint)
+
+
+def _names(view: View, node_ids: Collection[str]) -> str:
+    return listed([node.shown_name for node in view.all(Node) if node.id in node_ids])

@@ -1,0 +1,231 @@
+"""Outages are faults whatever their cause, and a manager without a leader says what it sees."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.objects import (
+    BackupStatus,
+    JobStatus,
+    ManagerStatus,
+    NodeState,
+    NodeStatus,
+    ScheduledRun,
+    ScheduleStatus,
+    SlotStatus,
+    TaskState,
+    UpdateStatus,
+)
+from api.types.overview import FAULT, flattened
+from api.types.swarm import UpdateConfig
+from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
+from base.clock import NS
+from manager.problems import stalls
+from manager.problems.causes import grouped
+from manager.problems.errorrates import ErrorRates
+from manager.problems.hungsites import HungSites
+from manager.problems.leaderless import Contacts
+from manager.problems.rules import Observations, is_sound, judge
+from manager.problems.starttimes import StartTimes
+from tests.unit.manager import make
+from tests.unit.manager.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
+from tests.unit.manager.test_problems import NOW, NOW_S, changed, ended, view
+
+SITE = with_labels(make.service(), ROUTE)
+DOWN = "The site shop.test is down"
+DRAINED = make.node("n2", availability="drain")
+
+
+def after(seconds, *items, observations=None):
+    """The faults when this state has lasted so long, with grace periods."""
+    store, times = view(*items), StartTimes()
+    for now in range(NOW, NOW + seconds * NS + 1, 5 * NS):
+        found = judge(store, store.all(type(SITE)), observations or Observations("n1"), now)
+        problems = grouped(store, times.stamped(found, now), now)
+    return [problem for problem in flattened(problems) if problem.severity == FAULT]
+
+
+# --- sites ------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("readings", "down"),
+    [
+        ([(2, 0)] * 10, True),
+        ([(2, 0)] * 8, False),
+        ([(2, 0)] * 10 + [(0, 1)], False),
+        ([(2, 0), (2, 1)] * 10, False),
+        ([(1, 0)] + [(0, 0)] * 20, False),
+    ],
+)
+def test_a_site_that_takes_requests_and_responds_to_none_is_down(readings, down):
+    store, sites, total = view(N1, SITE, make.task(SITE)), HungSites(), ForwardedCounts(50, 50)
+    for number, (requests, responses) in enumerate([(0, 0), *readings]):
+        total, now = ForwardedCounts(total.requests + requests, total.responses + responses), NOW + 5 * number * NS
+        sites.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(forwarded={SITE.id: total}))}, now)
+    assert [problem.what for problem in sites.problems(store, now)] == ([DOWN] if down else [])
+
+
+def test_no_more_requests_fail_than_were_made():
+    store, rates = view(N1, SITE, make.task(SITE)), ErrorRates()
+    for number, counts in enumerate([RequestCounts(60, 0), RequestCounts(72, 13)]):
+        rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={SITE.id: counts}))}, NOW + number * NS)
+    (problem,) = rates.problems(store, NOW + 46 * NS)
+    assert problem.why == "13 of 13 requests in 45 s got status 5xx"
+
+
+@pytest.mark.parametrize("successor", [TaskState.READY, TaskState.PREPARING, TaskState.STARTING, None])
+def test_a_site_that_has_served_and_stays_without_a_task_is_down(successor):
+    tasks = [changed(ended(SITE, "", at=NOW_S, code=0), state=TaskState.COMPLETE)]
+    if successor is not None:
+        tasks.append(make.task(SITE, state=successor, created=NOW_S))
+    assert after(55, N1, SITE, *tasks) == []
+    assert [problem.what for problem in after(70, N1, SITE, *tasks)] == [DOWN]
+
+
+@pytest.mark.parametrize("state", [NodeState.READY, NodeState.DOWN])
+def test_a_drain_excuses_a_site_for_ten_minutes(state):
+    gone = GONE if state is NodeState.DOWN else changed(GONE, state=TaskState.SHUTDOWN)
+    items = N1, changed(DRAINED, state=state), with_labels(PINNED, ROUTE), gone, WAITS
+    assert after(590, *items) == []
+    assert DOWN in [problem.what for problem in after(605, *items)]
+
+
+def test_a_drain_that_leaves_a_replica_without_room_is_no_fault():
+    web = with_labels(make.service(2), ROUTE)
+    stopped = make.task(web, 2, on="n2", state=TaskState.SHUTDOWN, desired=TaskState.SHUTDOWN, created=NOW_S - 100)
+    waits = make.task(web, 2, state=TaskState.PENDING, on="", created=NOW_S - 30)
+    items = web, make.task(web), stopped, changed(waits, err="no suitable node (max replicas per node limit exceed)")
+    assert faults(DRAINED, *items) == []
+    assert faults(make.node("n2"), *items) == ["web is missing 1 task"]
+
+
+def test_a_planned_absence_does_not_excuse_what_a_lost_node_causes():
+    web = with_labels(make.service(2), ROUTE)
+    waiting = [replace(WAITS, id=home, slot=slot, home=home) for slot, home in ((1, "n2"), (2, "n3"))]
+    assert DOWN in faults(changed(DRAINED, state=NodeState.DOWN), make.node("n3", state=NodeState.DOWN), web, *waiting)
+
+
+# --- schedules, backups and updates -----------------------------------------------------------------------------------
+
+NO_SUCCESS = "No scheduled run of web has succeeded for two periods"
+START_S = 6000
+
+
+def scheduled(states, *, times="* * * * *", handled_s=None):
+    """A run in each minute from `START_S` on. The last one is the current run."""
+    last_s = START_S + 60 * (len(states) - 1)
+    run = ScheduledRun(started_at=last_s * NS, finished_at=(last_s + 2) * NS if states[-1].terminal else 0)
+    status = ScheduleStatus(handled_until=(handled_s or last_s) * NS, run=run)
+    job = replace(JOB, schedule=status, job=JobStatus(iteration=len(states) - 1))
+    job = with_labels(job, {"shoal.schedule": times, "shoal.schedule.overlap": "replace"})
+    tasks = []
+    for number, state in enumerate(states):
+        task = make.task(job, state=state, created=START_S + 60 * number, at=START_S + 60 * number + 2)
+        tasks.append(replace(task, job_iteration=number))
+    return job, *tasks
+
+
+@pytest.mark.parametrize(("replaced", "said"), [(1, []), (2, [NO_SUCCESS]), (4, [NO_SUCCESS])])
+def test_a_job_whose_runs_are_all_replaced_is_a_fault(replaced, said):
+    items = scheduled([TaskState.COMPLETE, *[TaskState.SHUTDOWN] * replaced, TaskState.RUNNING])
+    assert faults(*items, now=(START_S + 60 * (replaced + 1) + 5) * NS) == said
+
+
+def test_a_schedule_that_starts_no_runs_is_a_fault_but_a_new_schedule_is_not():
+    items = scheduled([TaskState.COMPLETE])
+    assert faults(*items, now=(START_S + 170) * NS) == []
+    assert faults(*items, now=(START_S + 190) * NS) == [NO_SUCCESS]
+    assert faults(*scheduled([TaskState.COMPLETE], handled_s=NOW_S), now=NOW + 50 * NS) == []
+
+
+def test_a_drain_does_not_excuse_a_schedule():
+    job, done, _ = scheduled([TaskState.COMPLETE, TaskState.PENDING])
+    waits = replace(WAITS, job_iteration=1, meta=replace(WAITS.meta, created_at=(START_S + 60) * NS))
+    assert faults(DRAINED, job, done, waits, now=(START_S + 100) * NS) == []
+    assert NO_SUCCESS in faults(DRAINED, job, done, waits, now=(START_S + 190) * NS)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "run", "late"),
+    [
+        (650, {}, False),
+        (670, {}, True),
+        (4000, {"started_at": 9990 * NS}, False),
+        (670, {"started_at": 6300 * NS}, True),
+    ],
+)
+def test_a_backup_without_a_success_for_two_periods_is_a_fault(age_s, run, late):
+    labels = {"shoal.backup": "*/5 * * * *", "shoal.backup.repository": "/backups", "shoal.backup.secret": "key"}
+    status = BackupStatus(taken_at=START_S * NS, run_id="run" if run else "", **run)
+    service = with_labels(make.service(slots={1: SlotStatus(backup=status)}), labels)
+    found = [problem.what for problem in stalls.backup_problems(service, (START_S + age_s) * NS)]
+    assert found == (["web.1 has not been backed up for two periods"] if late else [])
+    assert set(found) <= set(faults(service, now=(START_S + age_s) * NS))
+
+
+@pytest.mark.parametrize(("delay_s", "age_s", "stalled"), [(0, 590, False), (0, 620, True), (3600, 3000, False)])
+def test_an_update_without_progress_is_a_fault(delay_s, age_s, stalled):
+    web = make.service(
+        update=UpdateConfig(delay=delay_s * NS), update_status=UpdateStatus(state="updating", started_at=NS)
+    )
+    task = make.task(web, created=NOW_S)
+    assert not is_sound(view(web, task), web)
+    said = ["The update of web has made no progress for 10 min"] if stalled else []
+    assert faults(web, task, now=NOW + age_s * NS) == said
+
+
+def test_a_rollback_after_a_full_disk_does_not_point_to_missing_output():
+    error = "failed to create the container: no space left on device"
+    web = make.service(update_status=UpdateStatus(state="rollback_completed", started_at=NOW, failure=error))
+    (problem,) = listed(web, ended(web, error, at=NOW_S), make.task(web, created=NOW_S))
+    assert problem.hint.startswith("free space on its node")
+
+
+# --- without a leader -------------------------------------------------------------------------------------------------
+
+MANAGERS = [
+    replace(
+        make.node(f"n{number}", manager_status=ManagerStatus(raft_id=number)),
+        status=NodeStatus(state=NodeState.READY, addr=f"192.0.2.{number}"),
+    )
+    for number in (1, 2, 3)
+]
+
+
+def leaderless(unreachable, *, led=(), managers=3, probes=()):
+    contacts = Contacts("n1", frozenset(unreachable), frozenset(led))
+    seen = Observations("", unreachable, {"n1": NodeUsage(unreachable=list(probes))}, contacts=contacts)
+    return after(20, *MANAGERS[:managers], SITE, make.task(SITE, on="n2"), observations=seen)
+
+
+def test_a_manager_without_a_leader_names_lost_managers_and_sites():
+    root, *consequences = leaderless(["n2", "n3"], probes=["192.0.2.2"])
+    assert root.what == "host-n1 has no leader, and cannot reach host-n2, host-n3"
+    assert root.consequences == consequences
+    assert [problem.what for problem in consequences] == [
+        "The site shop.test is down at host-n1",
+        "Manager host-n2 is unreachable",
+        "Manager host-n3 is unreachable",
+    ]
+    assert "keep running" not in root.why
+
+
+def test_a_site_whose_daemons_are_silent_may_still_serve():
+    root, *consequences = leaderless(["n2", "n3"])
+    assert root.why.startswith("shop.test may be down")
+    assert not any("site" in problem.what for problem in consequences)
+
+
+@pytest.mark.parametrize(
+    ("unreachable", "more", "advised"),
+    [(["n2", "n3"], {}, False), (["n2"], {"led": ["n3"]}, False), (["n2"], {"managers": 2}, True)],
+)
+def test_a_new_cluster_is_advised_only_if_no_others_can_have_a_quorum(unreachable, more, advised):
+    assert ("--force-new-cluster" in leaderless(unreachable, **more)[0].hint) == advised
+
+
+def test_a_lost_manager_must_be_demoted_before_its_removal():
+    (problem,) = listed(*MANAGERS[:2], changed(MANAGERS[2], state=NodeState.DOWN))
+    assert problem.hint.endswith("docker node demote host-n3, then docker node rm --force host-n3")
