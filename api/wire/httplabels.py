@@ -204,11 +204,21 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
         raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
     found = [_route(name or "", Options(_inherited(given[None], own) | own)) for name, own in given.items()]
     _check_together(found)
+    found = [_below(found[0], route) if "strip-prefix" not in given[route.name or None] else route for route in found]
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
     trusted = {header: None for each in found for header in each.policy.identity_headers}
     if any(each.policy.forward_auth for each in found):
         trusted |= dict.fromkeys(httppolicy.IDENTITY_HEADERS)
     return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
+
+
+def _below(main: HttpLabels, route: HttpLabels) -> HttpLabels:
+    """A part of the main route's program, such as its `/admin`, needs the same prefix stripped as the rest."""
+    prefixes = tuple(path for path in main.paths if path != "/")
+    is_part = route.backend == main.backend and all(path.startswith(prefixes) for path in route.paths)
+    if not (route.policy.strip_prefix and is_part) or set(route.paths) <= set(prefixes):
+        return route
+    return route._replace(policy=replace(route.policy, stripped=prefixes))
 
 
 def _inherited(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:

@@ -42,8 +42,9 @@ HEADER_PATTERN: Final = re.compile(
     re.IGNORECASE | re.ASCII,
 )
 SERVICE_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
+_USER_NAME: Final = r"[A-Za-z0-9_][A-Za-z0-9_.@+-]{0,63}"
 USER_PATTERN: Final = re.compile(
-    r"(?P<user>[A-Za-z0-9_][A-Za-z0-9_.@+-]{0,63}):"
+    rf"(?P<user>{_USER_NAME}):"
     r"(?P<hash>\$2[aby]\$(?P<cost>0[4-9]|[1-3][0-9])\$[./A-Za-z0-9]{53}"
     r"|\$5\$[./A-Za-z0-9]{1,16}\$[./A-Za-z0-9]{43}|\$6\$[./A-Za-z0-9]{1,16}\$[./A-Za-z0-9]{86})"
 )
@@ -198,10 +199,7 @@ def read_users(content: bytes) -> str:
             continue
         found = USER_PATTERN.fullmatch(line)
         if found is None:
-            raise ValueError(
-                f"line {number} is not USER:HASH with a bcrypt, SHA-256 or SHA-512 hash. Create it with "
-                "htpasswd -nB USER; its default, $apr1$, is not supported"
-            )
+            raise ValueError(f"line {number} {_fault_of(line)}")
         if int(found["cost"] or 0) > BCRYPT_COST_MAX:
             raise ValueError(f"line {number} has a bcrypt cost above {BCRYPT_COST_MAX}, which would stall the proxy")
         if users.setdefault(found["user"], line) != line:
@@ -209,3 +207,20 @@ def read_users(content: bytes) -> str:
     if not 0 < len(users) <= USERS_MAX:
         raise ValueError(f"it has {len(users)} users, and needs 1 to {USERS_MAX}")
     return "\n".join(users.values())
+
+
+def _fault_of(line: str) -> str:
+    """Why a line of an htpasswd file cannot be used, without any of its content."""
+    user, _, hashed = line.partition(":")
+    if hashed.startswith("$$"):
+        return "has $$ in its hash. Only a Compose file needs that: write a single $"
+    if hashed and not re.fullmatch(_USER_NAME, user):
+        return "has an invalid user name: use up to 64 ASCII letters, digits and _ . @ + -, and begin with a letter"
+    if ":" in hashed:
+        return "has a third field: remove everything after the hash"
+    if re.match(r"\$[56]\$rounds=", hashed):
+        return "sets a number of rounds, which could stall the proxy: create the hash without -r"
+    return (
+        "is not USER:HASH with a bcrypt, SHA-256 or SHA-512 hash. Create it with htpasswd -nB USER; its default, "
+        "$apr1$, is not supported"
+    )

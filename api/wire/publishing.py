@@ -60,6 +60,15 @@ def only_ipv6(value: str) -> bool:
     return all(":" in word for word in words(value))
 
 
+def is_loopback(value: str) -> bool:
+    """Whether only programs on the node itself can connect."""
+    return all(word == "lo" or (is_address(word) and ipaddress.ip_address(word).is_loopback) for word in words(value))
+
+
+def is_everywhere(value: str) -> bool:
+    return any(is_address(word) and ipaddress.ip_address(word).is_unspecified for word in words(value))
+
+
 def _is_address(word: str) -> bool:
     if word.startswith(OF_NODE):
         return len(word) > len(OF_NODE)

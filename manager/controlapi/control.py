@@ -31,6 +31,7 @@ from manager.controlapi.lookup import Filters, find_node, find_service, find_tas
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
+from manager.httpproxy.checks import warnings as route_warnings
 from manager.labels import follow, revisions
 from manager.labels import names as label_names
 from manager.labels.canary import PROMOTE
@@ -228,7 +229,12 @@ class Control:
 
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
-        return [*warnings(spec), *label_names.warnings(spec), *follow.warnings(self._store.view(), spec)]
+        return [
+            *warnings(spec),
+            *label_names.warnings(spec),
+            *route_warnings(spec),
+            *follow.warnings(self._store.view(), spec),
+        ]
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""

@@ -19,7 +19,7 @@ from api.wire.httplabels import on_ingress
 from api.wire.ipam import make_subnet
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
-from manager.labels.canary import specs_in_use
+from manager.labels.revisions import needed_specs
 from manager.spec import networks6
 from manager.spec.driveroptions import chosen_vni
 from manager.store.view import View
@@ -102,7 +102,9 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
                 raise InvalidArgument(f"ingress network cannot be removed because service {service.id} depends on it")
         return
     for service in view.all(Service):
-        if any(each.target == network.id for spec in specs_in_use(service) for each in spec.task_template.networks):
+        if any(
+            each.target == network.id for spec in needed_specs(view, service) for each in spec.task_template.networks
+        ):
             raise Forbidden(f"network {network.id} is in use by service {service.id}")
     for task in view.all(Task):
         wanted = task.wanted and not task.status.state.terminal

@@ -17,13 +17,15 @@ import msgspec
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
+from api.types.stacks import STACK_LABEL, StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
-from api.wire import secretenv, templates
+from api.wire import httplabels, secretenv, templates
+from api.wire.references import VERSION_OF, files_of
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
-from manager.httpproxy.checks import services_using
-from manager.labels.canary import specs_in_use
+from manager.httpproxy.checks import is_retained
+from manager.labels.revisions import needed_specs
 from manager.labels.variables import secrets_of
 from manager.labels.volumesets import backup_secret
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
@@ -86,18 +88,17 @@ class DependencyMutations:
     async def remove(self, operation: ops.RemoveDependency) -> None:
         def change(batch: Batch) -> None:
             dependency = find(batch.view, operation.kind, operation.ref)
-            users = [
-                service.spec.name
-                for service in batch.view.all(Service)
-                if any(_uses(spec, dependency) for spec in specs_in_use(service))
-                or (operation.kind, dependency.spec.name) == ("secret", backup_secret(batch.view, service))
-            ]
-            routed = services_using(batch.view, operation.kind, dependency.spec.name)
-            users += [name for name in routed if name not in users]
+            view, kind, name = batch.view, operation.kind, dependency.spec.name
+            users = [service.spec.name for service in view.all(Service) if _needs(view, service, kind, dependency)]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(
                     f"{operation.kind} '{dependency.spec.name}' is in use by the following {noun}: {', '.join(users)}"
+                )
+            if stack := _stack_that_may_return_to(view, kind, dependency):
+                raise InvalidArgument(
+                    f"{kind} '{name}' is needed to roll back the stack {stack}. Deployments remove it with its last "
+                    f"revision. To remove it now, run shoal history --clear {stack}"
                 )
             batch.delete(dependency)
 
@@ -151,6 +152,34 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
 # --- their services --------------------------------------------------------------------------------------------------
 
 
+def _needs(view: View, service: Service, kind: Kind, dependency: Secret | Config) -> bool:
+    """Also for a rollback that the swarm would make by itself, and to protect the tasks of an earlier spec."""
+    name = dependency.spec.name
+    for spec in needed_specs(view, service):
+        if _uses(spec, dependency) or _is_in_a_route(spec, kind, name):
+            return True
+    return kind == "secret" and (name == backup_secret(view, service) or is_retained(view, service, name))
+
+
+def _is_in_a_route(spec: ServiceSpec, kind: Kind, name: str) -> bool:
+    for labels in httplabels.routes(spec.labels):
+        names = labels.secrets if kind == "secret" else [labels.policy.page_config]
+        if name.lower() in map(str.lower, names):
+            return True
+    return False
+
+
+def _stack_that_may_return_to(view: View, kind: Kind, dependency: Secret | Config) -> str:
+    """Only for the versions that `shoal deploy` makes and removes. Users decide about their own objects."""
+    stack = dependency.spec.labels.get(STACK_LABEL, "")
+    if not stack or VERSION_OF not in dependency.spec.labels:
+        return ""
+    if not any(service.spec.labels.get(STACK_LABEL) == stack for service in view.all(Service)):
+        return ""  # docker stack rm removes the services first
+    specs = (spec for revision in view.all(StackRevision) if revision.stack == stack for spec in revision.services)
+    return stack if any((kind, dependency.spec.name) in files_of(spec) for spec in specs) else ""
+
+
 def _uses(spec: ServiceSpec, dependency: Secret | Config) -> bool:
     as_variable = dependency.spec.name in spec.task_template.container_spec.secret_env.values()
     return dependency.id in used_by(spec) or (as_variable and isinstance(dependency, Secret))
@@ -197,9 +226,9 @@ def check_references(view: View, spec: ServiceSpec) -> None:
 
 def _check_files(kind: Kind, container: ContainerSpec) -> None:
     taken: dict[str, str] = {}
-    references: Sequence[SecretReference | ConfigReference]
-    references = container.secrets if kind == "secret" else container.configs
-    for reference in references:
+    mounted: Sequence[SecretReference | ConfigReference]
+    mounted = container.secrets if kind == "secret" else container.configs
+    for reference in mounted:
         named = _named(reference)
         if not all(named):
             raise InvalidArgument(f"malformed {kind} reference")

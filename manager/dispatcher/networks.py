@@ -35,7 +35,7 @@ from base.incremental import replaced
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import DNS, LOCAL, MESH, PROXY, SELF
-from manager.spec import networks6
+from manager.spec import networks6, protection
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.underlay import underlay
 from manager.store.memory import Change
@@ -307,7 +307,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         if network is None:
             continue
         ports = _ports(service) if service is not None and network.spec.ingress else []
-        addresses = publishing.wanted(service.spec.labels) if service is not None and ports else {}
+        addresses = protection.addresses(service, tasks) if service is not None and ports else {}
         placed = [
             msgspec.structs.replace(
                 port, at=addresses[port.published], proxied=mesh == PROXY and port.protocol == "tcp"
@@ -317,7 +317,11 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         ]
         route = route_of(view, service, tasks) if service is not None and network.spec.ingress else None
         for_proxy = network.spec.ingress and (route is not None or any(httplabels.of(task.labels) for task in tasks))
-        isolated = for_proxy and not ports
+        # Other stacks share the ingress network. They must not reach a service that is published only on loopback.
+        is_private = all(
+            port.published in addresses and publishing.is_loopback(addresses[port.published]) for port in ports
+        )
+        isolated = is_private and (for_proxy or bool(ports))
         ports = [port for port in ports if port.published not in addresses]
         proxied = [port for port in ports if mesh == PROXY and port.protocol == "tcp"]
         entry = OverlayService(

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import HttpConfig
 from api.types.levels import HTTP_OPTIONS_LEVEL, HTTP_PRIORITY_LEVEL
 from api.types.objects import Node, Service
-from api.types.secret import Kind
 from api.types.swarm import PortConfig, ServiceSpec
-from api.wire import httplabels, httppolicy
+from api.wire import httplabels, httppolicy, publishing
 from api.wire.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from manager.httpproxy import dnssettings, x509
+from manager.httpproxy.retained import routes_in_force
 from manager.httpproxy.routes import config_of, listeners_of, page_of, routed_services, users_of
 from manager.store.view import View
 
-_OTHER_PORTS = "choose other ports for the proxy with shoald http set --http-port and --https-port"
+_OTHER_PORTS = "choose other ports for the proxy with shoal http set --http-port and --https-port"
+_PROTECTION = re.compile(r"shoal\.(.*\.)?(allow|basic-auth|forward-auth)", re.IGNORECASE)
 
 
 def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> None:
@@ -36,6 +38,7 @@ def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> N
         return
     check_ports(view, config, except_service=service_id)
     before = view.get(Service, service_id)
+    _check_misspelled(spec, before)
     for labels in routes:
         for service, theirs in others:
             _check_overlap(view, labels, theirs, service)
@@ -62,13 +65,48 @@ def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> 
             )
 
 
-def services_using(view: View, kind: Kind, name: str) -> list[str]:
-    """The names of the services with a route that needs this secret or config."""
+def is_retained(view: View, service: Service, secret: str) -> bool:
+    """Whether the proxy protects earlier tasks of the service with this secret."""
+    routes = routes_in_force(service, view.tasks_of_service(service.id))
+    return any(labels.policy.users_secret.lower() == secret.lower() for labels in routes)
 
-    def uses(labels: HttpLabels) -> bool:
-        return name.lower() in map(str.lower, labels.secrets if kind == "secret" else [labels.policy.page_config])
 
-    return list(dict.fromkeys(service.spec.name for service, labels in routed_services(view) if uses(labels)))
+def _check_misspelled(spec: ServiceSpec, before: Service | None) -> None:
+    """Such a label has no effect, and the route would be open. One that the service has had does not block updates."""
+    had = [before.spec, before.previous_spec] if before is not None else []
+    known = {name for old in had if old is not None for name in _ineffective_protections(old)}
+    for name in _ineffective_protections(spec):
+        if name in known:
+            continue
+        if name in spec.labels:
+            raise InvalidArgument(
+                f"unknown label {name[:300]!r} would leave the route open: its name must begin with {httplabels.PREFIX}"
+            )
+        raise InvalidArgument(
+            f"container label {name[:300]!r} would leave the route open: {httplabels.WHERE_LABELS_BELONG}"
+        )
+
+
+def _ineffective_protections(spec: ServiceSpec) -> list[str]:
+    names = [name for name in spec.task_template.container_spec.labels if name not in spec.labels]
+    names += [name for name in spec.labels if not name.startswith(httplabels.PREFIX)]
+    return [name for name in names if _PROTECTION.fullmatch(name)]
+
+
+def warnings(spec: ServiceSpec) -> Iterator[str]:
+    """About ways around the protection that the user expects."""
+    routes = httplabels.routes(spec.labels)
+    if not routes:
+        return
+    labels = [*spec.labels, *spec.task_template.container_spec.labels]
+    if middleware := next((name for name in labels if re.match(r"traefik\.http\..*middlewares", name)), None):
+        yield f"the proxy does not apply Traefik's middlewares, such as {middleware[:100]}: use {httplabels.PREFIX}*"
+    protected = {route.backend.port for route in routes if route.policy.controls_access}
+    addresses = publishing.wanted(spec.labels)
+    for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
+        is_private = port.published_port in addresses and publishing.is_loopback(addresses[port.published_port])
+        if port.target_port in protected and port.protocol == "tcp" and not is_private:
+            yield f"port {port.target_port} is also published, and its clients bypass the route's access control"
 
 
 def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None = None) -> Iterator[PortConfig]:
@@ -91,11 +129,6 @@ def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Se
             raise Conflict(f"{in_use}. Choose another {HOST} or {PATH}, or take it over with a higher {PRIORITY}")
         if old := _older_proxies(view, HTTP_PRIORITY_LEVEL):
             raise Conflict(f"{in_use}, and the proxy on {', '.join(old)} ignores {PRIORITY}. Upgrade shoald there")
-    if labels.tls != theirs.tls and httplabels.OFF not in (labels.tls, theirs.tls):
-        raise Conflict(
-            f"host {host} has one certificate, and service '{other.spec.name}' has {TLS}={theirs.tls} for it. "
-            f"Use the same value, or set {TLS}={httplabels.OFF} on that service until both are changed"
-        )
 
 
 def _older_proxies(view: View, level: int) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
@@ -13,7 +14,7 @@ from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
 from api.wire.httplabels import INTERNAL, OFF, SECRET, is_acme
 from base.clock import NS
 from manager.httpproxy.routes import routed_services
-from manager.httpproxy.x509 import Bundle
+from manager.httpproxy.x509 import Bundle, read_bundle
 from manager.store.view import View
 
 UNREACHABLE_BACKOFF_S: Final = (5, 900)
@@ -32,8 +33,29 @@ FIRST_WINDOW_DELAY_NS: Final = 3600 * NS
 
 
 def wanted(view: View) -> dict[str, str]:
-    """The value of `shoal.http.tls`, by host name."""
-    return {host: labels.tls for _, labels in routed_services(view) if labels.tls != OFF for host in labels.hosts}
+    """The value of `shoal.http.tls`, by host name. Services that share a name may differ while they are changed one
+    after the other."""
+    values: dict[str, set[str]] = {}
+    for _, labels in routed_services(view):
+        for host in labels.hosts if labels.tls != OFF else ():
+            values.setdefault(host, set()).add(labels.tls)
+    return {
+        host: next(iter(found)) if len(found) == 1 else max(found, key=partial(_preference, view))
+        for host, found in values.items()
+    }
+
+
+def _preference(view: View, tls: str) -> tuple[int, int, str]:
+    """ACME comes first, then the secret whose certificate expires last, then the internal CA."""
+    if is_acme(tls):
+        return 2, 0, tls
+    if tls == INTERNAL:
+        return 0, 0, tls
+    secret = view.dependency_named("secret", tls.removeprefix(SECRET))
+    try:
+        return (1, read_bundle(secret.spec.data).not_after, tls) if secret is not None else (-1, 0, tls)
+    except ValueError:
+        return -1, 0, tls
 
 
 def source_of(view: View, config: HttpConfig, tls: str) -> str:
@@ -112,10 +134,11 @@ def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, 
 def _siblings(view: View) -> dict[str, list[str]]:
     """For each host name, those of its service that have the same `shoal.http.tls`."""
     groups: dict[tuple[str, str], list[str]] = {}
+    chosen = wanted(view)
     for service, labels in routed_services(view):
         if labels.tls != OFF:
             group = groups.setdefault((service.id, labels.tls), [])
-            group += [host for host in labels.hosts if host not in group]
+            group += [host for host in labels.hosts if host not in group and chosen[host] == labels.tls]
     return {host: group for group in groups.values() for host in group}
 
 

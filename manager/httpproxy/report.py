@@ -57,7 +57,7 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
     routes = httplabels.routes(service.spec.labels)
     if not routes:
         return None
-    labels, config = routes[0], config_of(view)
+    labels, config, chosen = routes[0], config_of(view), renewal.wanted(view)
     proxies = [usage.http_proxy for usage in usages.values() if usage.http_proxy is not None]
     counts = [proxy.services[service.id] for proxy in proxies if service.id in proxy.services]
     return RouteReport(
@@ -65,7 +65,10 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         urls=urls(config, labels),
         port=labels.backend.port,
         tls=labels.tls,
-        certificates=[_certificate(view, config, host, each.tls, now) for host, each in _with_tls(routes).items()],
+        certificates=[
+            _certificate(view, config, host, chosen.get(host, each.tls), now)
+            for host, each in _with_tls(routes).items()
+        ],
         requests=sum(each.requests for each in counts),
         errors=sum(each.errors for each in counts),
         unavailable=_unavailable(view, service, routes, usages),

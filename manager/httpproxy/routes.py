@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from api.types.levels import HTTP_PROXY_LEVEL
 from api.types.objects import Node, Service, Task
 from api.wire import constraints, httplabels, httppolicy
 from api.wire.httplabels import HttpLabels
+from manager.httpproxy.retained import original_name, routes_in_force
 from manager.store.view import View
 
 
@@ -51,21 +52,22 @@ def listeners_of(view: View, node: Node) -> HttpListeners | None:
     return config.listeners if is_supported(node) and is_selected(config, node) else None
 
 
-def route_of(view: View, service: Service, tasks: Iterable[Task]) -> HttpRoute | None:
-    found = httplabels.routes(service.spec.labels)
+def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute | None:
+    found = routes_in_force(service, tasks)
     if not found:
         return None
+    main = next(labels for labels in found if not labels.name)
     own = {task.id: httplabels.routes(task.labels) for task in tasks}
     hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
     stored = (view.get(HttpCertificate, host) for host in hosts)
     certificates = [_for_nodes(each) for each in stored if each is not None and each.pem]
-    routes = [_route(view, labels, found[0], own) for labels in found]
+    routes = [_route(view, labels, main, own) for labels in found]
     if not httplabels.needs_options(found):
         return replace(routes[0], certificates=certificates)
     return HttpRoute(
         hosts=list(dict.fromkeys(host for labels in found for host in labels.hosts)),
         paths=[],
-        backend=found[0].backend,
+        backend=main.backend,
         certificates=certificates,
         acme_thumbprint=max(route.acme_thumbprint for route in routes),
         routes=routes,
@@ -74,7 +76,8 @@ def route_of(view: View, service: Service, tasks: Iterable[Task]) -> HttpRoute |
 
 def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, Sequence[HttpLabels]]) -> HttpRoute:
     """`own`: the routes with which each task was created."""
-    backends = {task_id: httplabels.backend_in(each, labels, main) for task_id, each in own.items()}
+    original = labels._replace(name=original_name(labels))
+    backends = {task_id: httplabels.backend_in(each, original, main) for task_id, each in own.items()}
     users, page = None, b""
     with contextlib.suppress(ValueError):  # the route then responds with 503, and the status says why
         users = users_of(view, labels)

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.types.lease import is_exclusive
-from api.types.objects import Service, Task, UpdateStatus
+from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.wire import httplabels
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
 from manager.labels import canary
-from manager.spec import updatestatus
+from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
@@ -51,7 +51,7 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
     after = replace(after, newest_build=newest_build(service, spec))
-    return _with_rollback_target(service, after)
+    return protection.recorded(service, _with_rollback_target(service, after), tasks)
 
 
 def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:
@@ -131,7 +131,8 @@ def promoted(view: View, service: Service) -> Service:
             f"cannot promote service {service.spec.name}: it has no canary that waits. "
             f"shoal status {service.spec.name} shows its last update"
         )
-    return replace(service, canary=canary.ended(service), update_status=_resumed(service))
+    after = replace(service, canary=canary.ended(service), update_status=_resumed(service))
+    return protection.recorded(service, after, view.tasks_of_service(service.id))
 
 
 def rolled_back(view: View, service: Service, now: int) -> Service:
@@ -156,5 +157,23 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
         job=next_iteration(view, spec, service, now),
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
+    after = protection.recorded(service, after, view.tasks_of_service(service.id))
     status = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=now, message="manually requested rollback")
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
+
+
+def rollback_spec(view: View, service: Service) -> ServiceSpec | None:
+    """The spec to which the swarm would return by itself, if the update that is under way failed."""
+    config, status = service.spec.update_config, service.update_status
+    if config is None or config.failure_action != "rollback":
+        return None
+    if status is not None:
+        return service.previous_spec if status.state == updatestatus.UPDATING else None
+    # The orchestrator has not begun the update yet.
+    wanted = (task for task in view.tasks_of_service(service.id) if task.desired_state <= TaskState.RUNNING)
+    return service.previous_spec if any(not canary.has_template(task, service) for task in wanted) else None
+
+
+def needed_specs(view: View, service: Service) -> list[ServiceSpec]:
+    """Those from which the swarm can create tasks without a further command."""
+    return [*canary.specs_in_use(service), *filter(None, [rollback_spec(view, service)])]

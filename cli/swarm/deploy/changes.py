@@ -15,7 +15,8 @@ from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
-from api.wire import publishing, runoptions, secretenv, templates
+from api.wire import publishing, runoptions, templates
+from api.wire.references import files_of
 from api.wire.specdiff import differences
 from api.wire.specform import normal_task
 from cli.swarm.deploy.model import SCHEDULE, SOURCE, STACK, File, Stack, StackService
@@ -187,10 +188,7 @@ class _Created(msgspec.Struct):
 
 def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec]) -> None:
     """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it."""
-    containers = [spec.task_template.container_spec for spec in kept]
-    needed = {("secret", each.secret_name) for container in containers for each in container.secrets}
-    needed |= {("secret", name) for spec in kept for name in secretenv.wanted(spec.labels).values()}
-    needed |= {("config", each.config_name) for container in containers for each in container.configs}
+    needed = {file for spec in kept for file in files_of(spec)}
     old = [
         (kind, each.id, each.spec["Name"])
         for kind in ("secret", "config")
@@ -199,7 +197,7 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
     ]
     services = client.request("GET", "/services") if old else b""
     for kind, identifier, name in old:
-        if identifier.encode() not in services and f'"{name}"'.encode() not in services:  # a variable has only the name
+        if identifier.encode() not in services and f'{name}"'.encode() not in services:  # a label has only the name
             with contextlib.suppress(ShoalError):  # a canary's promoted spec needs it
                 client.request("DELETE", f"/{kind}s/{segment(identifier)}")
 

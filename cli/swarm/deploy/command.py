@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 from api.client.client import Client
@@ -16,7 +16,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
-from cli.swarm.deploy import anonymous, images, selection
+from cli.swarm.deploy import anonymous, images, references, selection
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
@@ -24,7 +24,7 @@ from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info,
 from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded
 from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.stack import translate
-from cli.swarm.deploy.swarm import Json, services_of
+from cli.swarm.deploy.swarm import Deployed, Json, services_of
 
 RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
 
@@ -92,6 +92,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             current = services_of(client, name)
             if not current and given.name in config["services"]:
                 output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
+            deployment.notes += _check_references(client, name, to_build, config, current)
             last = _last_specs(client, name) if chosen - current.keys() else {}
             for service in stack.services:
                 before = current.get(service.spec.name)
@@ -104,6 +105,33 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             ]
             changes = deployment.plan(stack, current, orphans if given.prune else [])
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
+
+
+def _check_references(
+    client: Client, stack: str, services: Collection[str], config: Json, current: Mapping[str, Deployed]
+) -> list[str]:
+    """A copy of a stack must not use the original's passwords. Returns warnings for the services that already do."""
+    refused, notes = [], []
+    for key, found in references.in_file(config).items():
+        name = service_name(stack, key)
+        for reference in found if key in services else ():
+            other, own = references.of_other_stack(stack, reference, config)
+            if not other or not services_of(client, other):
+                continue
+            text = (
+                f"{name}: label {reference.label} names a {reference.kind} of the stack {other}. "
+                f"For this stack's own, write {reference.value_with(own)}"
+            )
+            value = reference.value_with(reference.name)
+            if (
+                name in current and current[name].spec.labels.get(reference.label) == value
+            ) or reference.kind == "service":
+                notes.append(text)
+            else:
+                refused.append(text)
+    if refused:
+        raise refusal("", refused, "To share a secret or config, declare it as external")
+    return notes
 
 
 def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:

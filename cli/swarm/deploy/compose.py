@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
+from cli.swarm.deploy import references
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 READ_BYTES_MAX: Final = 1000 * 1024
@@ -43,6 +44,33 @@ class Project:
     def config(self, wanted: Sequence[str]) -> dict[str, Any]:
         """The merged and interpolated file. As for Compose, naming a service in `wanted` enables its profile. Raises
         InvalidArgument with Compose's message, or NotFound."""
+        config = self._with_profiles_of(wanted)
+        named = {(named.kind, named.name) for found in references.in_file(config).values() for named in found}
+        if any(kind != "service" and name not in config.get(f"{kind}s", {}) for kind, name in named):
+            for kind, declared in self._unmounted_files(config["name"]).items():
+                config[kind] = declared | config.get(kind, {})
+        return config
+
+    def _unmounted_files(self, name: str) -> dict[str, dict[str, Any]]:
+        """Compose leaves out the secrets and configs that no service mounts, unless it does not interpolate. So it
+        reads them a second time, from a file whose only service mounts them all."""
+        raw = self._run("config", "--format=json", "--no-interpolate", "--no-path-resolution", directory=self.directory)
+        if raw.returncode:
+            raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {raw.stderr.strip()}")
+        declared = {kind: json.loads(raw.stdout).get(kind, {}) for kind in ("secrets", "configs")}
+        service = {"image": "none", **{kind: list(keys) for kind, keys in declared.items()}}
+        command = [word for word in self._command if not word.startswith("--file=")]
+        command += [f"--project-directory={self.directory}", "--file=-", "config", "--format=json"]
+        text = json.dumps({"name": name, "services": {"all": service}, **declared}, ensure_ascii=False)
+        done = subprocess.run(
+            command, env=self._environment, input=text, capture_output=True, encoding="utf-8", check=False
+        )
+        if done.returncode:
+            raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {done.stderr.strip()}")
+        found = json.loads(done.stdout.replace("$$", "$"))
+        return {kind: found.get(kind, {}) for kind in declared}
+
+    def _with_profiles_of(self, wanted: Sequence[str]) -> dict[str, Any]:
         config = self._config()
         if not (disabled := [name for name in wanted if name not in config.get("services", {})]):
             return config

@@ -53,13 +53,17 @@ class Files:
             self.used[kind, path] = self._versioned(kind, name, copy.data, {}, "", copy.version)
         return self.used[kind, path].spec.name
 
-    def _name(self, kind: Kind, reference: Section) -> str:
-        key = reference.text("source")
+    def of_key(self, kind: Kind, key: str) -> str:
+        """The name of a secret or config that the file declares."""
         if (kind, key) not in self.used:
-            if key not in self._declared[kind]:
-                raise reference.invalid("source", f"the file declares no {kind} {key}")
             self.used[kind, key] = self._file(kind, key, self._document.section_of(f"{kind}s", key))
         return self.used[kind, key].spec.name
+
+    def _name(self, kind: Kind, reference: Section) -> str:
+        key = reference.text("source")
+        if key not in self._declared[kind]:
+            raise reference.invalid("source", f"the file declares no {kind} {key}")
+        return self.of_key(kind, key)
 
     def _file(self, kind: Kind, key: str, declared: Section) -> File:
         name = declared.text("name", key)
@@ -74,7 +78,11 @@ class Files:
             else content.encode(errors="surrogateescape")
         )
         if not data:
-            raise declared.invalid("", f"it is empty, and a swarm stores no empty {kind}")
+            raise declared.invalid(
+                "",
+                f"it is empty, and a swarm stores no empty {kind}. If it is unused, give it any value, such as a "
+                "line break, or remove it from the service",
+            )
         return self._versioned(kind, name, data, declared.pairs("labels"), declared.text("template_driver"))
 
     def _versioned(

@@ -12,6 +12,7 @@ from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
 from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
+from api.wire.references import VERSION_OF
 
 STACK: Final = STACK_LABEL
 IMAGE: Final = "com.docker.stack.image"
@@ -23,8 +24,7 @@ ANONYMOUS: Final = "com.docker.stack.anonymous"
 VOLUMES: Final = "shoal.volumes"
 AFTER: Final = "shoal.after"
 SCHEDULE: Final = "shoal.schedule"
-SOURCE: Final = "com.docker.stack.source"
-"""On a secret or config: its name without the version."""
+SOURCE: Final = VERSION_OF
 ONE_OFF: Final = ONE_OFF_LABEL
 """On the temporary services of `shoald run`."""
 _WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")

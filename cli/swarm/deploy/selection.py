@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from api.wire import secretenv
+from api.wire.references import files_of
 from cli.swarm.deploy.model import Stack
 
 
@@ -28,9 +28,7 @@ def only(stack: Stack, names: Collection[str]) -> Stack:
     services = [replace(each, after=after[each.spec.name]) for each in stack.services if each.spec.name in names]
     tasks = [each.spec.task_template for each in services]
     networks = {each.target for task in tasks for each in task.networks}
-    files = {("secret", each.secret_name) for task in tasks for each in task.container_spec.secrets}
-    files |= {("secret", name) for each in services for name in secretenv.wanted(each.spec.labels).values()}
-    files |= {("config", each.config_name) for task in tasks for each in task.container_spec.configs}
+    files = {file for service in services for file in files_of(service.spec)}
     return replace(
         stack,
         services=services,

@@ -34,6 +34,7 @@ from api.types.swarm import (
 )
 from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
+from cli.swarm.deploy import references
 from cli.swarm.deploy.container import container_spec
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
@@ -86,8 +87,9 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         labels["shoal.dns"] = "self"
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
-    labels |= {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
-    labels |= deploy.pairs("labels") | {STACK: stack, IMAGE: image}
+    given = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
+    labels |= references.resolved(stack, given | deploy.pairs("labels"), document, files)
+    labels |= {STACK: stack, IMAGE: image}
     template = TaskSpec(
         container_spec=container,
         resources=_resources(service),

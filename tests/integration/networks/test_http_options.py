@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from api.types.accesslog import AccessEntry, AccessQuery
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import ForwardAuth, HttpPolicy
-from api.types.objects import Service
+from api.types.objects import Service, Task
 from api.types.secret import Config, DependencySpec, Secret
-from api.types.swarm import ServiceSpec
+from api.types.swarm import ServiceSpec, TaskSpec
 from api.wire import httplabels
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy.routes import route_of
@@ -47,8 +47,8 @@ def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Monk
     return runner(request.param, tmp_path, monkeypatch)
 
 
-async def labelled(options: dict[str, str], *tasks: int, name: str = "shop") -> OverlayService:
-    """As a manager sends it."""
+async def labelled(options: dict[str, str], *tasks: int, name: str = "shop", earlier=None) -> OverlayService:
+    """As a manager sends it. `earlier`: the further options of a task with another template."""
     given = {"host": f"{name}.test", "port": str(PORT), "tls": "internal"} | options
     spec = ServiceSpec(name=name, labels={httplabels.PREFIX + key: value for key, value in given.items()})
     httplabels.check(spec)
@@ -59,7 +59,9 @@ async def labelled(options: dict[str, str], *tasks: int, name: str = "shop") -> 
         Secret(id="s2", spec=DependencySpec(name="only-bob", data=SHA512.encode())),
         Config(id="c1", spec=DependencySpec(name="page", data=b"<p>back at 5, 100% %[src]")),
     )
-    route = route_of(store.view(), Service(id=name, spec=spec), [])
+    labels = spec.labels | {httplabels.PREFIX + key: value for key, value in (earlier or {}).items()}
+    old = [Task(id="old", labels=labels, spec=TaskSpec(force_update=1), spec_version=1)] if earlier else []
+    route = route_of(store.view(), Service(id=name, spec=spec), old)
     certificates = [CERTIFICATES[host] for host in route.hosts if host in CERTIFICATES]
     return replace(service(name, "", *tasks), http=replace(route, certificates=certificates))
 
@@ -270,6 +272,30 @@ def test_a_protected_prefix_is_not_reached_through_a_stripped_one(run: Run) -> N
     run(test)
 
 
+def test_a_protected_part_of_a_program_gets_the_paths_that_the_rest_gets(run: Run) -> None:
+    admin = {"route.a.path": "/git/-/admin", "route.a.basic-auth": "secret:users"}
+
+    async def test(node: Node) -> None:
+        await shop(node, {"path": "/git, /g", "strip-prefix": "true"} | admin)
+        assert await statuses(node, "/git/-/admin/users") == {401}
+        assert await statuses(node, "/g/-/admin/users") == {400}
+        assert ["x-forwarded-prefix", "/git"] in await received_headers(node, "/git/-/admin/users", *ANN)
+        assert [line.split()[-1] for line in node.received] == ["/-/admin/users"]
+
+    run(test)
+
+
+def test_a_rolled_back_route_protects_the_tasks_that_still_serve(run: Run) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(
+            await labelled({}, 2, earlier={"route.a.path": "/admin", "route.a.basic-auth": "secret:users"})
+        )
+        assert await statuses(node, "/") == await statuses(node, "/admin/a", *ANN) == {200}
+        assert (await statuses(node, "/admin/a"), await statuses(node, "/ADMIN")) == ({401}, {400})
+
+    run(test)
+
+
 def test_a_prefix_that_a_wildcard_protects_is_not_reached_through_an_exact_name(run: Run) -> None:
     labels = {"host": "*.shop.test", "tls": "off", "route.a.path": "/admin", "route.a.basic-auth": "secret:users"}
 
@@ -290,6 +316,8 @@ def test_forward_authentication(run: Run) -> None:
         match request.cookies.get("session"):
             case "good":
                 return web.Response(headers=[("Remote-User", "ann"), ("X-Other", "1")], text="ok")
+            case "stale":
+                return web.Response(headers=[("Set-Cookie", "session=good; Path=/"), ("Set-Cookie", "part=a,%[src]")])
             case "crash":
                 request.transport.abort()
             case "fail":
@@ -322,6 +350,11 @@ def test_forward_authentication(run: Run) -> None:
                 for path, expected in (("/", [["remote-user", "ann"]]), ("/public", [])):
                     headers = await received_headers(node, path, *good, *forged, *each)
                     assert [pair for pair in headers if pair[0].startswith(("remote", "x-other"))] == expected
+            for each in REQUESTS:
+                refreshed = await node.curl(URL, "-i", "-b", "session=stale", *each)
+                assert "set-cookie: session=good; Path=/" in refreshed
+                assert "set-cookie: part=a,%[src]" in refreshed
+                assert "set-cookie" not in await node.curl(URL, "-i", *good, *each)
             (node.directory.parent / "upload").write_bytes(bytes(1_000_000))
             assert await node.curl(f"{URL}/size", *good, "-T", "upload") == "1000000 200"
             assert (await node.curl(f"{URL}/[1-200]", *good, "--parallel", "--no-progress-meter")).count(" 200") == 200

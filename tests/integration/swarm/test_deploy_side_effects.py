@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+
 import pytest
 
 from lab.paths import TOOLS
@@ -10,6 +12,7 @@ from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.integration.swarm.test_deploy import SLEEPER, api, project
 from tests.support.deploy import Project
+from tests.support.users import BCRYPT, SHA512
 
 __all__ = ["api", "project"]
 pytestmark = pytest.mark.root
@@ -109,3 +112,46 @@ def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -
     assert "nothing would change" in project.deploy("s", "--dry-run")
     project.command("rollback", "s")
     assert is_privileged()
+
+
+PROTECTED = (
+    SLEEPER
+    + """    labels:
+      shoal.http.host: ${COMPOSE_PROJECT_NAME}.test
+      shoal.http.port: "80"
+      shoal.http.tls: "off"
+      shoal.http.basic-auth: secret:admins
+      shoal.http.maintenance-page: config:page
+      shoal.http.route.a.path: /a
+      shoal.http.route.a.forward-auth: service:app/verify
+secrets: {admins: {file: "${USERS:-./users}"}}
+configs: {page: {content: "back at 5 $$"}}
+"""
+)
+
+
+def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project) -> None:
+    def option(stack: str, name: str) -> str:
+        return api.ok("GET", f"/services/{stack}_app")["Spec"]["Labels"][f"shoal.http.{name}"]
+
+    project.write({"compose.yaml": PROTECTED, "users": BCRYPT})
+    project.deploy("shop")
+    first, tasks = option("shop", "basic-auth"), wanted(api)
+    assert first.startswith("secret:shop_admins-")
+    assert option("shop", "route.a.forward-auth") == "service:shop_app/verify"
+    page = api.ok("GET", f"/configs/{option('shop', 'maintenance-page').removeprefix('config:')}")
+    assert base64.b64decode(page["Spec"]["Data"]) == b"back at 5 $"
+    for users in (SHA512, f"{SHA512}\n{BCRYPT}"):
+        project.write({"users": users})
+        project.deploy("shop")
+    assert (option("shop", "basic-auth") != first, wanted(api)) == (True, tasks)
+    status, error = project.docker.told("secret", "rm", first.removeprefix("secret:"))
+    assert (status, "is needed to roll back the stack shop" in error) == (1, True)
+    project.command("rollback", "shop", "1")
+    assert option("shop", "basic-auth") == first
+
+    project.replace("compose.yaml", "secret:admins", "secret:shop_admins")
+    assert "For this stack's own, write secret:admins" in project.deploy("staging", status=1)
+    project.replace("compose.yaml", "secret:shop_admins", "secret:admins")
+    project.deploy("staging")
+    assert option("staging", "basic-auth").startswith("secret:staging_admins-")

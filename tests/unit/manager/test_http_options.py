@@ -95,7 +95,8 @@ def test_invalid_options_are_refused(options: dict[str, str], reason: str) -> No
     ("text", "reason"),
     [
         ("", "has 0 users"),
-        *((each, "line 1 is not USER:HASH") for each in ("ann:secret", "ann:", f"a b{BCRYPT}", f"{BCRYPT} groups a")),
+        *((each, "line 1 is not USER:HASH") for each in ("ann:secret", "ann:", f"{BCRYPT} groups a")),
+        (f"a b{BCRYPT}", "line 1 has an invalid user name"),
         ("ann:$apr1$secret$" + "a" * 22, "htpasswd -nB"),
         (BCRYPT.replace("$05$", "$14$"), "cost above 10"),
         (f"{BCRYPT}\n{SHA512.replace('bob', 'ann')}", "line 2 repeats a user"),

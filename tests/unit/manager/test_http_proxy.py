@@ -111,8 +111,6 @@ async def test_a_route_has_one_service_also_after_a_rollback() -> None:
     await update(routed(port="81"))
     with pytest.raises(Conflict, match=r"route shop\.test is already in use by service 'web'"):
         await writes.create_service(ops.CreateService(spec=routed("other", host="b.test,SHOP.test")))
-    with pytest.raises(Conflict, match="has one certificate"):
-        await writes.create_service(ops.CreateService(spec=routed("api", path="/api", tls="internal")))
     await writes.create_service(ops.CreateService(spec=routed("api", path="/api")))
     await update(routed(host="moved.test"))
     await update(routed("api"))

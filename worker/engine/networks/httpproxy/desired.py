@@ -92,6 +92,9 @@ def derive(
                 protected.setdefault(name, set()).update(claim.paths)
             if not (claim.route.policy or NO_POLICY).strip_prefix:
                 unstripped.setdefault(claim.service.id, set()).update(claim.paths)
+            for prefix in (claim.route.policy or NO_POLICY).stripped:
+                rests = (path[len(prefix) - 1 :] for path in claim.paths if path.startswith(prefix) and path != prefix)
+                unstripped.setdefault(claim.service.id, set()).update(rests)
     for claim in sorted(claims, key=_precedence):
         _add_route(desired, claim, _rules(claim, _confined(claim, protected, unstripped), users, listeners))
     asked = {each.route.policy.forward_auth for each in claims if each.route.policy is not None}

@@ -10,6 +10,8 @@ from typing import Final
 
 FILE: Final = "forwardauth.lua"
 SOCKET: Final = "auth.sock"
+COOKIES_MAX: Final = 8
+"""Of a 2xx response, which may refresh the session. The action puts them into `txn.auth_cookie1` and so on."""
 GLOBAL: Final = f"  lua-load-per-thread {FILE}"
 
 FRONTEND: Final = """
@@ -82,9 +84,13 @@ core.register_action("forward_auth", {"http-req"}, function(txn, service, copied
   if socket:connect("unix@/auth.sock") and socket:send(question(txn, service)) then
     local status, headers = read_head(socket)
     if status and status >= 200 and status < 300 then
-      local wanted = set(copied)
+      local wanted, cookies = set(copied), 0
       for _, header in ipairs(headers) do
         if wanted[header[1]] then txn.http:req_add_header(header[1], header[2]) end
+        if header[1] == "set-cookie" then
+          cookies = cookies + 1
+          txn:set_var("txn.auth_cookie" .. cookies, header[2], true)
+        end
       end
       txn:set_var("req.authorized", true)
     elseif status and status >= 300 and status < 500 then

@@ -18,7 +18,9 @@ from typing import Final, NamedTuple
 
 from api.types.httpproxy import HttpPolicy
 from api.wire import httppolicy
+from api.wire.httplabels import PATH_PATTERN
 from api.wire.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, USER_PATTERN
+from worker.engine.networks.httpproxy.forwardauth import COOKIES_MAX
 
 CHECKS_MAX: Final = 30
 """Of passwords, for one client address in 10 s. A correct password is remembered, and counts once."""
@@ -93,7 +95,7 @@ def rules(subject: Subject) -> Rules:
             *_forward_auth(policy),
             *_limit_body(policy.body_limit),
             "http-request unset-var(txn.reason)",
-            *_strip(subject.paths if policy.strip_prefix else ()),
+            *_strip(policy, subject.paths),
             *_response(policy),
         ]
         return Rules(_indented(lines), _userlist(name, subject.users), page, policy.forward_auth is not None)
@@ -210,6 +212,9 @@ def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
         yield _reason("forward-auth")
         yield f"http-request lua.forward_auth {_valid(SERVICE_PATTERN, target.service)} ,{copied}"
         yield from _refuse("no-auth", 503, "authentication is not available", "unless { var(req.authorized) -m bool }")
+        for number in range(1, COOKIES_MAX + 1):
+            cookie = f"var(txn.auth_cookie{number})"
+            yield f"http-after-response add-header Set-Cookie %[{cookie}] if {{ {cookie} -m found }}"
 
 
 def _limit_body(limit: int) -> Iterator[str]:
@@ -225,12 +230,18 @@ def _limit_body(limit: int) -> Iterator[str]:
         yield from _refuse("no-length", 411, "the request needs a Content-Length", rest)
 
 
-def _strip(paths: Sequence[str]) -> Iterator[str]:
-    prefixes = sorted((path.rstrip("/").replace(".", "[.]") for path in paths if path != "/"), key=len, reverse=True)
-    if prefixes:
-        yield "acl prefixed var(txn.route),field(6,|) -m reg '^/.'"
+def _strip(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
+    paths = [_valid(PATH_PATTERN, path).rstrip("/") for path in policy.stripped or own if path != "/"]
+    if not policy.strip_prefix or not paths:
+        return
+    yield "acl prefixed var(txn.route),field(6,|) -m reg '^/.'"
+    if policy.stripped:
+        for path in sorted(paths, key=len):  # the longest one comes last, and so counts
+            yield f"http-request set-header X-Forwarded-Prefix {path} if {{ path {path} }} || {{ path_beg {path}/ }}"
+    else:
         yield "http-request set-header X-Forwarded-Prefix %[var(txn.route),field(6,|),rtrim(/)] if prefixed"
-        yield rf"http-request replace-path '^(?:{'|'.join(prefixes)})(?:/|$)(.*)' '/\1' if prefixed"
+    prefixes = sorted((path.replace(".", "[.]") for path in paths), key=len, reverse=True)
+    yield rf"http-request replace-path '^(?:{'|'.join(prefixes)})(?:/|$)(.*)' '/\1' if prefixed"
 
 
 def _response(policy: HttpPolicy) -> Iterator[str]:

@@ -1,0 +1,52 @@
+"""The secrets, configs and services that a spec names in its labels. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from api.types.swarm import ServiceSpec
+from api.wire import secretenv
+
+BACKUP_SECRET: Final = "shoal.backup.secret"
+VERSION_OF: Final = "com.docker.stack.source"
+"""On a secret or config that `shoal deploy` has created: its name without the version."""
+_HTTP_OPTION: Final = re.compile(r"shoal\.http\.(?:route\.[^.]+\.)?([^.]+)")
+_HTTP_VALUES: Final = {
+    "basic-auth": ("secret", re.compile(r"(secret:)(.+)()")),
+    "tls": ("secret", re.compile(r"(secret:|dns:)(.+)()")),
+    "maintenance-page": ("config", re.compile(r"(config:)(.+)()")),
+    "forward-auth": ("service", re.compile(r"(service:)([^/]+)(/.*)")),
+}
+
+
+class Reference(NamedTuple):
+    label: str
+    kind: str
+    """`secret`, `config` or `service`."""
+    name: str
+    before: str = ""
+    after: str = ""
+    """The parts of the label's value around the name."""
+
+    def value_with(self, name: str) -> str:
+        return f"{self.before}{name}{self.after}"
+
+
+def in_labels(labels: Mapping[str, str]) -> Iterator[Reference]:
+    for label, value in labels.items():
+        if label == BACKUP_SECRET or label.startswith(secretenv.PREFIX):
+            yield Reference(label, "secret", value)
+        elif (option := _HTTP_OPTION.fullmatch(label)) and option[1] in _HTTP_VALUES:
+            kind, pattern = _HTTP_VALUES[option[1]]
+            if found := pattern.fullmatch(value):
+                yield Reference(label, kind, found[2], found[1], found[3])
+
+
+def files_of(spec: ServiceSpec) -> set[tuple[str, str]]:
+    """The kind and name of each secret and config that the spec mounts, or names in a label."""
+    container = spec.task_template.container_spec
+    found = {("secret", secret.secret_name) for secret in container.secrets}
+    found |= {("config", config.config_name) for config in container.configs}
+    return found | {(named.kind, named.name) for named in in_labels(spec.labels) if named.kind != "service"}

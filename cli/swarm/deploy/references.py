@@ -1,0 +1,56 @@
+"""Resolves the names in a service's labels within its stack, as the names under `secrets` and `configs` are. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from api.types.secret import Kind
+from api.wire import references
+from api.wire.references import Reference
+from cli.swarm.deploy.document import Section
+from cli.swarm.deploy.files import Files
+from cli.swarm.deploy.model import service_name
+
+
+def resolved(stack: str, labels: Mapping[str, str], document: Section, files: Files) -> dict[str, str]:
+    """The labels with the full and versioned names of the file's objects. Other names stay as they are."""
+    found = dict(labels)
+    for reference in references.in_labels(labels):
+        if reference.kind == "service":
+            if reference.name in document.get("services", {}):
+                found[reference.label] = reference.value_with(service_name(stack, reference.name))
+            continue
+        kind: Kind = "secret" if reference.kind == "secret" else "config"
+        if key := _key(reference.name, document.get(f"{kind}s", {})):
+            found[reference.label] = reference.value_with(files.of_key(kind, key))
+    return found
+
+
+def _key(name: str, declared: Mapping[str, Any]) -> str:
+    """A label may use the object's key, or the name that `docker stack deploy` would give it."""
+    if name in declared:
+        return name
+    return next((key for key, keys in declared.items() if (keys or {}).get("name") == name), "")
+
+
+def of_other_stack(stack: str, reference: Reference, config: Mapping[str, Any]) -> tuple[str, str]:
+    """For a name such as `shop_admins` in a file that has its own `admins`, but is deployed as `staging`: the other
+    stack and the key. Both are empty for any other name."""
+    declared = config.get(f"{reference.kind}s", {})
+    if _key(reference.name, declared):
+        return "", ""
+    for key, keys in declared.items():
+        other = reference.name.removesuffix(f"_{key}")
+        if other not in (reference.name, stack) and not (keys or {}).get("external"):
+            return other, key
+    return "", ""
+
+
+def in_file(config: Mapping[str, Any]) -> dict[str, list[Reference]]:
+    """By service key, from the output of `docker compose config`."""
+    found = {}
+    for key, service in config.get("services", {}).items():
+        labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
+        found[key] = list(references.in_labels({name: str(value) for name, value in labels.items()}))
+    return found

@@ -1,0 +1,79 @@
+"""The protections that a service's tasks were deployed behind: access control of routes, and private addresses. Pure.
+
+A protection that is added, or removed without another change, applies to all tasks at once. One that is removed along
+with a new task template stays while a task of the old template can get requests, because that program may rely on it.
+
+A task has the labels of its creation. `Service.relabelings` records the later changes that have applied to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from api.types.objects import Relabeling, Service, Task, TaskState
+from api.wire import httplabels, publishing
+from manager.spec.specequal import specs_equal
+
+
+def earlier_labels(service: Service, tasks: Iterable[Task]) -> list[dict[str, str]]:
+    """The last labels of each other template that still has tasks, or gets new ones while a canary waits."""
+    found = []
+    if service.canary is not None and service.canary.promoted_spec is not None:
+        found.append(_relevant(service.canary.promoted_spec.labels))
+    recorded = _recorded(service)
+    for task in filter(_may_serve, tasks):
+        labels = recorded.get(task.id, _relevant(task.labels))
+        if labels and labels not in found and not _is_current(task, service):
+            found.append(labels)
+    return found
+
+
+def recorded(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
+    """`after`, the result of a user's change of `before`, with the relabelings of its tasks."""
+    known = _recorded(before)
+    promoted = before.canary.promoted_spec if before.canary is not None else None
+    groups: dict[tuple[tuple[str, str], ...], list[str]] = {}
+    for task in filter(_may_serve, tasks):
+        if specs_equal(task.spec, after.spec.task_template):
+            labels = _relevant(after.spec.labels)
+        elif _is_current(task, before):
+            labels = _relevant(before.spec.labels)
+        elif promoted is not None and specs_equal(task.spec, promoted.task_template):
+            labels = _relevant(promoted.labels)
+        else:
+            labels = known.get(task.id, _relevant(task.labels))
+        if labels != _relevant(task.labels):
+            groups.setdefault(tuple(sorted(labels.items())), []).append(task.id)
+    return replace(after, relabelings=[Relabeling(task_ids=ids, labels=dict(key)) for key, ids in groups.items()])
+
+
+def addresses(service: Service, tasks: Iterable[Task]) -> dict[int, str]:
+    """As `publishing.wanted`, with the addresses that earlier tasks still need."""
+    found = publishing.wanted(service.spec.labels)
+    for labels in earlier_labels(service, tasks):
+        for port, value in publishing.wanted(labels).items():
+            opened = port not in found or publishing.is_everywhere(found[port])
+            if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[port])):
+                found[port] = value
+    return found
+
+
+def _recorded(service: Service) -> dict[str, dict[str, str]]:
+    return {task_id: entry.labels for entry in service.relabelings for task_id in entry.task_ids}
+
+
+def _relevant(labels: Mapping[str, str]) -> dict[str, str]:
+    """Those that describe a protection. Without access control, the labels of routes describe none."""
+    is_protected = any(route.policy.controls_access for route in httplabels.routes(labels))
+    prefixes = (publishing.PREFIX, httplabels.PREFIX) if is_protected else (publishing.PREFIX,)
+    return {name: value for name, value in labels.items() if name.startswith(prefixes)}
+
+
+def _may_serve(task: Task) -> bool:
+    return task.desired_state <= TaskState.RUNNING and not task.status.state.terminal
+
+
+def _is_current(task: Task, service: Service) -> bool:
+    return task.spec_version == service.spec_version or specs_equal(task.spec, service.spec.task_template)
