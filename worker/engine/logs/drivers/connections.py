@@ -80,7 +80,8 @@ class StreamLink(_Wordless):
         self._writer = writer
 
     async def send(self, messages: Sequence[bytes], acks: Sequence[bytes] = ()) -> None:
-        if self._reader.at_eof():
+        # After a reset there is no end of file, and uvloop raises RuntimeError for a write.
+        if self._reader.at_eof() or self._writer.is_closing():
             raise ConnectionResetError("the receiver hung up")
         async with asyncio.timeout(SETTLE_S):
             self._writer.writelines(messages)
