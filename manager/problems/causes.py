@@ -17,8 +17,8 @@ from manager.store.view import View
 
 PLANNED_NS: Final = 10 * 60 * NS
 """For this long, a drain excuses a site that is down."""
-_NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled")
-"""These have waited already."""
+_NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled", "volume-left")
+"""These have waited already, or do not end with the absence."""
 _SEEN_WITHOUT_LEADER: Final = ("node-down", "site-down", "route", "http-errors")
 _OF_SAME_OBJECT: Final = {
     "site-down": ("crash-loop", "missing-tasks", "route"),

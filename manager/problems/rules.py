@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from cryptography import x509
 
-from api.types.mountsharing import start_first_warning
+from api.types.mountsharing import start_first_warning, writable_local_volumes
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
@@ -35,7 +35,7 @@ from manager.problems.failures import TOLERANCE_NS
 from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
-from manager.problems.localvolumes import moves, services_with_data
+from manager.problems.localvolumes import Move, moves, services_with_data
 from manager.problems.publishedports import port_problems
 from manager.spec import updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
@@ -353,7 +353,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
     for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
         old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
-        yield problem(
+        left = problem(
             "volume-left",
             f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
             f"the data of {', '.join(move.volumes)} stayed on {old}",
@@ -361,10 +361,19 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
             f"{move.task.slot}/{move.from_node}",
         )
+        yield left if _has_lost_data(service, move) else as_warning(left)
     yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
+
+
+def _has_lost_data(service: Service, move: Move) -> bool:
+    """Several replicas usually keep a cache on each node, and the label's value says that the user accepts a move."""
+    replicated = service.spec.mode.replicated
+    if VOLUMES in service.spec.labels or replicated is None or (replicated.replicas or 1) > 1:
+        return False
+    return not set(move.volumes).isdisjoint(writable_local_volumes(move.task.spec.container_spec.mounts))
 
 
 def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:

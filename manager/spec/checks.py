@@ -68,7 +68,7 @@ CHECKS: Final = HOST_CHECKS | {
     "no-success": Check("tasks", FAULT),
     "eviction": Check("tasks", WARNING),
     "schedule": Check("tasks", FAULT),
-    "volume-left": Check("volumes", WARNING),
+    "volume-left": Check("volumes", FAULT),
     "volume-shared": Check("volumes", WARNING),
     "volume-lost": Check("volumes", FAULT),
     "volume-move": Check("volumes", FAULT),
@@ -82,7 +82,7 @@ CHECKS: Final = HOST_CHECKS | {
     "volume-notice": Check("disk", WARNING),
 }
 
-DAMAGE: Final = ("site-down", "route", "http-errors", "volume-lost", "no-success", "no-backup")
+DAMAGE: Final = ("site-down", "route", "http-errors", "volume-lost", "volume-left", "no-success", "no-backup")
 """The checks that say what users lose, the worst first. The others mostly say why."""
 
 Entry = TypeVar("Entry", bound=ProblemEntry)

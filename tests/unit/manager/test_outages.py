@@ -30,7 +30,7 @@ from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
-from tests.unit.manager.test_problems import NOW, NOW_S, changed, ended, view
+from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
 
 SITE = with_labels(make.service(), ROUTE)
 DOWN = "The site shop.test is down"
@@ -181,6 +181,14 @@ def test_a_rollback_after_a_full_disk_does_not_point_to_missing_output():
     web = make.service(update_status=UpdateStatus(state="rollback_completed", started_at=NOW, failure=error))
     (problem,) = listed(web, ended(web, error, at=NOW_S), make.task(web, created=NOW_S))
     assert problem.hint.startswith("free space on its node")
+
+
+@pytest.mark.parametrize("old_node", [make.node("n2"), changed(DRAINED, state=NodeState.DOWN)])
+def test_a_single_task_that_starts_without_its_data_is_a_fault(old_node):
+    left = "web.1 moved from host-n2 to host-n1 without its local volumes"
+    assert left in faults(old_node, DATABASE, *slot_history(DATABASE, "n2", "n1"))
+    for service in (make.service(2, task=DATABASE.spec.task_template), labelled(DATABASE, "prefer")):
+        assert faults(old_node, service, *slot_history(service, "n2", "n1")) == []
 
 
 # --- without a leader -------------------------------------------------------------------------------------------------
