@@ -31,6 +31,8 @@ class AuditEntry(Api, kw_only=True, omit_defaults=True):
     action: str
     object: str = ""
     object_id: str = ""
+    stack: str = ""
+    """Of the object, if it has one. Releases before 0.4.0 did not record it."""
     forwarded_to: str = ""
     summary: list[str] = []
     result: str
@@ -58,11 +60,12 @@ class AuditQuery(Record, frozen=True, kw_only=True):
     def _selects_object(self, entry: AuditEntry) -> bool:
         """A stack's name also selects its services, and a service's name its tasks."""
         name = self.object
-        return (
-            name in ("", entry.object)
-            or entry.object.startswith((f"{name}_", f"{name}."))
-            or (len(name) >= _ID_PREFIX_MIN and entry.object_id.startswith(name))
-        )
+        if name in ("", entry.object, entry.stack) or entry.object.startswith(f"{name}."):
+            return True
+        if len(name) >= _ID_PREFIX_MIN and entry.object_id.startswith(name):
+            return True
+        # The name of one stack may begin with that of another.
+        return not entry.stack and not entry.action.startswith("stack.") and entry.object.startswith(f"{name}_")
 
 
 class AuditBatch(Record, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from api.errors import ShoalError
 from api.server.access.audit import Target
 from api.types.objects import Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
+from api.types.stacks import STACK_LABEL
 from daemon.swarmwide.nodes import name_of
 from worker.engine.containers.engine import Containers
 
@@ -23,7 +24,9 @@ def in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
     if kind in ("container", "exec"):
         with suppress(ShoalError):
             record = containers.get(containers.execs.inspect(ref).container_id if kind == "exec" else ref).record
-            return Target(record.name.removeprefix("/"), record.id)
+            return Target(
+                record.name.removeprefix("/"), record.id, stack=(record.config.labels or {}).get(STACK_LABEL, "")
+            )
     return None
 
 
@@ -42,13 +45,14 @@ def in_swarm(view: View, kind: str, ref: str) -> Target | None:
             case "node":
                 return Target(name_of(node := lookup.find_node(view, ref)), node.id)
             case "task":
-                return Target((task := lookup.find_task(view, ref)).name, task.id, task.node_id)
+                task = lookup.find_task(view, ref)
+                return Target(task.name, task.id, task.node_id, task.labels.get(STACK_LABEL, ""))
     if kind == "container" and len(ref) >= _SHORT_ID:  # on another node
         for task in view.all(Task):
             if task.status.container_id.startswith(ref):
-                return Target(task.name, task.status.container_id)
+                return Target(task.name, task.status.container_id, stack=task.labels.get(STACK_LABEL, ""))
     return None
 
 
 def _named(found: Service | SwarmNetwork | Secret | Config) -> Target:
-    return Target(found.spec.name, found.id)
+    return Target(found.spec.name, found.id, stack=found.spec.labels.get(STACK_LABEL, ""))

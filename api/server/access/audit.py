@@ -32,6 +32,7 @@ class Target(NamedTuple):
     id: str = ""
     node_id: str = ""
     """Of a task."""
+    stack: str = ""
 
 
 class AuditBackend(Protocol):
@@ -72,7 +73,7 @@ class Recording:
         created = _created(response)
         if not target.name:
             target = self._backend.find(self._action.partition(".")[0], created) if created else target
-            target = Target(summary.requested_name(request.query, body) or target.name, created)
+            target = Target(summary.requested_name(request.query, body) or target.name, created, stack=target.stack)
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
             found = differences(*map(self._with_network_names, notes.specs))
@@ -162,6 +163,7 @@ def _entry(
         action=action,
         object=summary.shortened(target.name),
         object_id=summary.shortened(target.id),
+        stack=summary.shortened(target.stack),
         summary=summary.bounded(lines),
         result=result,
         status=status,

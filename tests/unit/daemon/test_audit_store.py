@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from api.types.audit import AuditEntry, AuditQuery
 from base.clock import timestamp
@@ -85,3 +86,10 @@ def test_the_newest_of_many() -> None:
 )
 def test_filters(query: AuditQuery, selected: bool) -> None:
     assert query.selects(entry(5)) == selected
+
+
+def test_a_stack_does_not_select_another_whose_name_begins_with_its_own() -> None:
+    service = replace(entry(5), object="shop_staging_web", stack="shop_staging")
+    for staging in (service, replace(entry(5), action="stack.deploy", object="shop_staging")):
+        assert not AuditQuery(object="shop").selects(staging)
+        assert AuditQuery(object="shop_staging").selects(staging)
