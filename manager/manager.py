@@ -192,6 +192,11 @@ class Manager:
         """Raises Unavailable until `run` has come so far."""
         return self._running().problem_list
 
+    @property
+    def quorum_mailboxes(self) -> QuorumMailboxes:
+        """Raises Unavailable until `run` has come so far."""
+        return self._running().quorum_mailboxes
+
     async def execute(self, operation: ops.Operation) -> Any:
         """Run an operation on the leader. Raises its error, or Unavailable."""
         return await self._running().link.execute(operation)

@@ -11,7 +11,8 @@ HISTORY_SERVICE: Final = "history"
 EVENT: Final = "event"
 TASK: Final = "task"
 PROBLEM: Final = "problem"
-KINDS: Final = (EVENT, TASK, PROBLEM)
+ALERT: Final = "alert"
+KINDS: Final = (EVENT, TASK, PROBLEM, ALERT)
 ENTRIES_MAX: Final = 1000
 """Of one response."""
 
@@ -22,7 +23,8 @@ class TimelineEntry(Record, frozen=True, kw_only=True):
     time_ns: int
     kind: str
     type: str = ""
-    """`service`, `node`, `network`, `secret` or `config`; empty for the swarm itself. The next two name the object."""
+    """`service`, `node`, `network`, `secret`, `config` or `stack`; empty for the swarm itself. The next two name the
+    object."""
     id: str = ""
     name: str = ""
     action: str = ""
@@ -36,6 +38,8 @@ class TimelineEntry(Record, frozen=True, kw_only=True):
     last_seen_ns: int = 0
     """Of a problem; so is the next."""
     ongoing: bool = False
+    stack: str | None = None
+    """On the events of a service: its stack, or empty."""
 
 
 class ServiceRecord(Record, frozen=True, kw_only=True):
@@ -55,7 +59,7 @@ class TimelineQuery(Record, frozen=True, kw_only=True):
     service: str = ""
     """A name or a whole ID."""
     stack: str = ""
-    """Selects the services whose names start with it and an underscore."""
+    """Selects the stack and its services."""
     node_id: str = ""
     task_id: str = ""
     kinds: list[str] = []

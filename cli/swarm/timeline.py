@@ -20,7 +20,7 @@ from cli.swarm.logs import since_of
 def main(words: Sequence[str]) -> str:
     parser = Parser(
         "timeline",
-        "List past deployments and other events, failed tasks and problems, the oldest first.",
+        "List past deployments and other events, failed tasks, problems and alerts, the oldest first.",
         ["--since 12h", "shop_web --kind task", "--node w1 --json"],
     )
     add = parser.add_argument

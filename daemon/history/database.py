@@ -15,13 +15,23 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.event import EventMessage
-from api.types.history import EVENT, PROBLEM, TASK, RatesQuery, ServiceRecord, TimelineEntry, TimelineQuery, Usage
+from api.types.history import (
+    ALERT,
+    EVENT,
+    PROBLEM,
+    TASK,
+    RatesQuery,
+    ServiceRecord,
+    TimelineEntry,
+    TimelineQuery,
+    Usage,
+)
 from base.clock import NS
 from daemon.history.usage import NODE, RESOLUTIONS
 from worker.engine.events.bus import HISTORY_MESSAGES
 
 KEPT_NS: Final = 30 * 86400 * NS
-KIND_MAX: Final = {EVENT: 20_000, TASK: 20_000, PROBLEM: 5_000}
+KIND_MAX: Final = {EVENT: 20_000, TASK: 20_000, PROBLEM: 5_000, ALERT: 5_000}
 OBJECT_MAX: Final = 500
 """Entries of one kind about one object. Of its older entries, the first of each hour stays."""
 SERVICES_MAX: Final = 500
@@ -38,6 +48,7 @@ CREATE TABLE IF NOT EXISTS entries (
 CREATE INDEX IF NOT EXISTS entries_by_time ON entries (time);
 CREATE INDEX IF NOT EXISTS entries_by_object ON entries (type, id, kind, severity, time, name);
 CREATE TABLE IF NOT EXISTS thinned (id TEXT PRIMARY KEY, failures INTEGER, exits INTEGER);
+CREATE TABLE IF NOT EXISTS stacks (id TEXT PRIMARY KEY, stack TEXT);
 CREATE TABLE IF NOT EXISTS events (number INTEGER PRIMARY KEY, data BLOB);
 CREATE TABLE IF NOT EXISTS usage (
     step INTEGER, time INTEGER, subject TEXT, seconds REAL, cpu REAL, memory REAL, requests INTEGER, errors INTEGER,
@@ -54,7 +65,7 @@ SELECT key FROM (
     SELECT key, ongoing,
         row_number() OVER (PARTITION BY kind, id ORDER BY time DESC) AS age,
         row_number() OVER (PARTITION BY kind, id, severity, time / ? ORDER BY time) AS in_hour
-    FROM entries WHERE id IN (SELECT id FROM entries GROUP BY type, id HAVING count(*) > ?)
+    FROM entries WHERE kind != 'alert' AND id IN (SELECT id FROM entries GROUP BY type, id HAVING count(*) > ?)
 ) WHERE age > ? AND in_hour > 1 AND NOT ongoing
 """
 _SERVICES: Final = """
@@ -65,6 +76,12 @@ SELECT id, max(name), max(time),
 FROM entries LEFT JOIN thinned USING (id) WHERE type = 'service' AND ?1 IN ('', id, name)
 GROUP BY id ORDER BY 3 DESC LIMIT ?2
 """
+_OF_STACK: Final = """
+EXISTS (SELECT 1 FROM (SELECT ? AS wanted) WHERE type = 'stack' AND name = wanted OR type = 'service' AND coalesce(
+    (SELECT stack = wanted FROM stacks WHERE stacks.id = entries.id), instr(name, wanted || '_') = 1
+))
+"""
+"""Only the name tells the stack of a service that was removed before release 0.4.0."""
 _FIRST_FAILURE: Final = """
 SELECT data FROM entries WHERE type = 'service' AND id = ? AND kind = 'task' AND severity = 'fault'
 ORDER BY time LIMIT 1
@@ -116,6 +133,8 @@ class Database:
             f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             (entry.key, *times, *about, msgspec.msgpack.encode(entry)),
         )
+        if entry.stack is not None:
+            self._db.execute("INSERT OR REPLACE INTO stacks VALUES (?, ?)", (entry.id, entry.stack))
 
     def end_problems(self) -> None:
         """Those that an earlier run of the manager has left open."""
@@ -140,6 +159,7 @@ class Database:
             for kind, most in KIND_MAX.items():
                 oldest = "SELECT key FROM entries WHERE kind = ? ORDER BY last DESC LIMIT -1 OFFSET ?"
                 execute(f"DELETE FROM entries WHERE key IN ({oldest})", (kind, most))
+            execute("DELETE FROM stacks WHERE id NOT IN (SELECT id FROM entries)")
             execute("DELETE FROM thinned WHERE id NOT IN (SELECT id FROM entries WHERE kind = 'task')")
         self._db.executescript("PRAGMA incremental_vacuum")
 
@@ -147,7 +167,7 @@ class Database:
         """The newest first, and one more than the limit if there are more."""
         conditions: list[tuple[str, object]] = [
             ("type = 'service' AND ? IN (id, name)", query.service),
-            ("type = 'service' AND instr(name, ? || '_') = 1", query.stack),
+            (_OF_STACK, query.stack),
             ("node = ?", query.node_id),
             ("key = ?", query.task_id),
             ("instr(?, kind)", " ".join(query.kinds)),

@@ -15,16 +15,25 @@ from api.types.base import fields_of
 from api.types.history import EVENT, TASK, TimelineEntry
 from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskState
 from api.types.overview import FAULT, WARNING
+from api.types.stacks import STACK_LABEL
 from api.types.swarm import ServiceSpec
+from base.clock import NS
+from daemon.history import features
 from manager.cron import schedule as cron
 from manager.events import KINDS, attributes_of
 from manager.labels import canary
+from manager.orchestrator.restart import lost_with_node
 from manager.spec import updatestatus
 from manager.store.memory import Change
 from manager.store.view import View
 
 TEXT_MAX: Final = 1000
 _FAILED: Final = (TaskState.FAILED, TaskState.REJECTED, TaskState.ORPHANED)
+_SIGNALS: Final = (137, 143)
+"""The exit codes after SIGKILL and SIGTERM."""
+_AWAY_MAX_NS: Final = 360 * NS
+"""More than the time that a node announces for its reboot."""
+_BUILD: Final = ("PinnedImage", "label com.docker.compose.image")
 _NESTED: Final = ("task_template", "container_spec")
 _OUTCOMES: Final = {
     updatestatus.COMPLETED: ("update completed", ""),
@@ -39,7 +48,9 @@ _Event = tuple[str, str, str, str]
 def of_changes(view: View, changes: Iterable[Change], now_ns: int) -> Iterator[TimelineEntry]:
     """`view`: the state after the changes."""
     for change in changes:
-        if change.table != "tasks":
+        if change.table in features.TABLES:
+            yield from features.of_change(view, change, now_ns)
+        elif change.table != "tasks":
             yield from _of_object(change, now_ns)
         elif change.new is not None and not (change.old is not None and change.old.status.state.terminal):
             yield from _of_task(view, change.new)
@@ -62,7 +73,7 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
     where = node.description.hostname if node is not None and node.description is not None else task.node_id
     verb = {TaskState.FAILED: "failed", TaskState.COMPLETE: "exited"}.get(status.state, f"was {status.state.label}")
     slot = f".{task.shown_slot}" if task.shown_slot else ""
-    yield TimelineEntry(
+    entry = TimelineEntry(
         key=task.id,
         time_ns=status.timestamp or task.meta.updated_at,
         kind=TASK,
@@ -77,6 +88,10 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
         node_id=task.node_id,
         exit_code=status.exit_code,
     )
+    planned = node is not None and 0 <= node.away_until - entry.time_ns < _AWAY_MAX_NS
+    if planned and (status.exit_code in _SIGNALS or lost_with_node(task)):  # a reboot is no failure of the service
+        entry = replace(entry, kind=EVENT, action="stop", text=f"had a task stopped with node {where}", severity="")
+    yield entry
 
 
 def _is_restarted(task: Task) -> bool:
@@ -113,6 +128,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
             reason=reason[:TEXT_MAX],
             severity=severity,
             node_id=change.id if kind == "node" else "",
+            stack=(new or old).spec.labels.get(STACK_LABEL, "") if kind == "service" else None,
         )
 
 
@@ -150,7 +166,9 @@ def _of_node(old: Node, new: Node) -> Iterator[_Event]:
     state = new.status.state
     if state is not old.status.state and state in (NodeState.DOWN, NodeState.READY):
         down = state is NodeState.DOWN
-        if down or old.status.state is NodeState.DOWN:
+        if down and new.meta.updated_at < new.away_until:
+            yield "state", "was stopped", "it has announced its return", ""
+        elif down or old.status.state is NodeState.DOWN:
             yield "state", f"is {state.value}", new.status.message if down else "", WARNING if down else ""
     if (availability := new.spec.availability or "active") != (old.spec.availability or "active"):
         yield "availability", f"availability set to {availability}", "", ""
@@ -174,7 +192,9 @@ def _differences(old: ServiceSpec, new: ServiceSpec) -> list[str]:
     names = sorted(set(_changed_fields(old, new)))
     digest = _image(old, digest=False) == _image(new, digest=False)
     image = [f"image from {_image(old, digest=digest)} to {_image(new, digest=digest)}"] if "Image" in names else []
-    return [*image, *(name for name in names if name != "Image")]
+    if not image and "PinnedImage" in names:
+        image = [f"the build of image {_image(new, digest=False)}"]
+    return [*image, *(name for name in names if name != "Image" and not (image and name in _BUILD))]
 
 
 def _changed_fields(old: Struct, new: Struct) -> Iterator[str]:

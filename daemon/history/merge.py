@@ -95,7 +95,7 @@ def _view(entry: TimelineEntry) -> TimelineEntryView:
         node_id=entry.node_id,
         exit_code=entry.exit_code,
         ongoing=entry.ongoing,
-        ended=rfc3339nano(entry.last_seen_ns) if entry.last_seen_ns and not entry.ongoing else "",
+        ended=rfc3339nano(max(entry.last_seen_ns, entry.time_ns)) if entry.last_seen_ns and not entry.ongoing else "",
     )
 
 

@@ -34,7 +34,7 @@ class ProblemTracker:
                 continue
             entry = self._open[problem.key] = TimelineEntry(
                 key=known.key if known else f"{problem.key}@{since}",
-                time_ns=min(known.time_ns, since) if known else since,
+                time_ns=min(known.time_ns if known else since, since, now_ns),
                 kind=PROBLEM,
                 type=problem.kind,
                 id=problem.id,
@@ -53,5 +53,5 @@ class ProblemTracker:
                 changed.append(entry)
         for key, entry in before.items():
             del self._written[key]
-            changed.append(replace(entry, last_seen_ns=now_ns, ongoing=False))
+            changed.append(replace(entry, time_ns=min(entry.time_ns, now_ns), last_seen_ns=now_ns, ongoing=False))
         return changed

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from api.types.alerts import AlertReceiver, Mailbox
 from api.types.event import EventMessage
 from api.types.history import EVENT, TimelineEntry
 from base.clock import NS
-from daemon.history import entries
+from daemon.history import entries, features
 from daemon.history.problems import ProblemTracker
 from daemon.history.store import HistoryStore
 from manager.events import KINDS, missed, objects_of
@@ -35,13 +36,18 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
 async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) -> None:
     clock, tracker, problem_list = manager.store.clock, ProblemTracker(), manager.problem_list
     judged_ns = clock.now_ns()  # not at once: until it has caught up, a manager sees the problems of the past
-    async with manager.store.watch([*KINDS, "tasks"]) as watch:
+    own_mailboxes: dict[str, Mailbox] = {}
+    async with manager.store.watch([*KINDS, "tasks", *features.TABLES]) as watch:
         known = objects_of(manager.store.view())
         store.add_entries(entries.of_state(manager.store.view()))
         while member.manager is manager:
             if abs(clock.now_ns() - judged_ns) >= PROBLEMS_S * NS:
                 judged_ns = clock.now_ns()
                 store.add_entries(tracker.observe(await problem_list.look(), judged_ns))
+            for receiver in manager.store.view().all(AlertReceiver):  # what is sent without a leader is in no store
+                mailbox = manager.quorum_mailboxes.get(receiver)
+                store.add_entries(features.of_delivery(receiver.id, own_mailboxes.get(receiver.id, Mailbox()), mailbox))
+                own_mailboxes[receiver.id] = mailbox
             await asyncio.sleep(PAUSE_S)
             batch = await watch.next(PROBLEMS_S)
             view = manager.store.view()

@@ -23,7 +23,8 @@ _READS = (
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
-    "swarm/(status|timeline|rates|logs/search)",
+    "swarm/(status|timeline|rates|logs/search|alerts)",
+    "audit",
     f"swarm/stacks/{_REF}/revisions",
     "secrets",
     "configs",
@@ -31,12 +32,17 @@ _READS = (
 _CHANGES = (
     f"services/{_REF}/(update|promote)",
     "swarm/volumes/(backup|snapshots|move)",
+    "swarm/alerts/silences",
     f"nodes/{_REF}/update",
     f"containers/{_REF}/(start|stop|restart)",
     "(containers|images|volumes|networks|build)/prune",
     "(services|containers|images|secrets|configs)/create",
 )
-_REMOVALS = (rf"(services|containers|volumes|networks|secrets|configs)/{_REF}", "images/sha256:[0-9a-f]{64}")
+_REMOVALS = (
+    rf"(services|containers|volumes|networks|secrets|configs)/{_REF}",
+    "images/sha256:[0-9a-f]{64}",
+    "swarm/alerts/silences",
+)
 _ALLOWED = {
     "GET": re.compile("|".join(_READS)),
     "POST": re.compile("|".join(_CHANGES)),

@@ -99,7 +99,8 @@ class UiBackend:
         uiuser.current.set(session.user)
         if isinstance(what, wire.Call) and not _is_allowed(what):
             raise Forbidden(f"the web UI does not allow {what.method} /{what.path}")
-        if self._read_only and _changes(what):
+        # The audit log has users' addresses and the commands that they ran.
+        if self._read_only and (_changes(what) or (isinstance(what, wire.Call) and what.path == "audit")):
             raise Forbidden("the web UI is read-only")
         if isinstance(what, wire.SessionInfo):
             await _reply(line, msgspec.json.encode({"ReadOnly": self._read_only}))

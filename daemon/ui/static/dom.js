@@ -119,19 +119,13 @@ export function ago(seconds, now = Date.now() / 1000) {
   return passed < 10 ? "now" : `${passed} s`;
 }
 
-/** The time of today, or the day. */
-export function moment(seconds) {
-  const date = new Date(seconds * 1000);
-  const today = date.toDateString() === new Date().toDateString();
-  return today ? date.toLocaleTimeString("en-GB") : date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year: "numeric" });
-}
-
 export const seconds = (time) => Date.parse(time) / 1000;
 
-/** The day and the time, in the browser's time zone. */
+/** The day and the time, in the browser's time zone. Another year than this one is named. */
 export function dateTime(time) {
   const date = new Date(time * 1000);
-  return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${date.toLocaleTimeString("en-GB")}`;
+  const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year })} ${date.toLocaleTimeString("en-GB")}`;
 }
 
 const numbers = new Intl.NumberFormat("en");

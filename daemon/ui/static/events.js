@@ -31,7 +31,6 @@ export class Events {
 
 function line({ tone, text, href, time }) {
   const date = new Date(time * 1000);
-  const today = date.toDateString() === new Date().toDateString();
-  return el(tone ? `li.${tone}` : "li", null, el("time", { datetime: date.toISOString() }, today ? date.toLocaleTimeString("en-GB") : dateTime(time).slice(0, -3)),
+  return el(tone ? `li.${tone}` : "li", null, el("time", { datetime: date.toISOString() }, dateTime(time)),
     href ? el("a", { href }, text) : el("span", null, text));
 }

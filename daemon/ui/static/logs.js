@@ -56,13 +56,12 @@ function logPane(name) {
   const stop = new AbortController();
   const isWanted = (line) => line.textContent.toLowerCase().includes(search.value.trim().toLowerCase());
 
-  /** `clock`: how a line's time is shown. */
-  function add(lines, clock = (time) => new Date(time).toLocaleTimeString("en-GB")) {
+  function add(lines) {
     const atEnd = pane.scrollHeight - pane.scrollTop - pane.clientHeight < 40;
     for (const { time, who, words, stderr } of lines) {
       const clean = words.replace(ESCAPES, "");
       const made = el(stderr ? "div.err" : "div", { "data-time": time, "data-text": [time, who, clean].filter(Boolean).join(" ") },
-        time && el("time", { title: new Date(time).toLocaleString("en-GB") }, clock(time)), who && el("span.who", null, who), clean || " ");
+        time && el("time", { title: time }, dateTime(seconds(time))), who && el("span.who", null, who), clean || " ");
       made.hidden = !isWanted(made);
       let before = null; // lines of several tasks come task by task
       for (let other = pane.lastChild; time && other?.dataset.time > time; other = other.previousSibling) before = other;
@@ -115,7 +114,7 @@ export function keptLogs(query, path = "") {
       }
       if (lines.length > 2 * LINES_MAX) lines = last(lines);
     }
-    pane.add(last(lines), (time) => dateTime(seconds(time)));
+    pane.add(last(lines));
     if (count >= LINES_MAX) pane.note("These are the last lines. shoal logs --since prints all.");
     if (!count && !missing.length) pane.note("Nothing was printed, or the log is no longer kept.");
     return missing.forEach((text) => pane.note(text, "err"));

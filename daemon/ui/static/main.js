@@ -1,9 +1,11 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
+import { alerts } from "./alerts.js";
 import { Refused, get, objects, openSession, session } from "./api.js";
 import { container } from "./container.js";
 import { create } from "./create.js";
-import { el, seconds } from "./dom.js";
+import { dateTime, el, seconds } from "./dom.js";
+import { history as historyPage } from "./history.js";
 import { host } from "./host.js";
 import { Model, nothing } from "./model.js";
 import { node } from "./node.js";
@@ -12,15 +14,15 @@ import { payloads } from "./secrets.js";
 import { service } from "./service.js";
 import { stack } from "./stack.js";
 import { task } from "./task.js";
-import { folded, history as historyPage, linkOf, textOf, toneOf } from "./timeline.js";
+import { folded, linkOf, textOf, toneOf } from "./timeline.js";
 import { volumes } from "./volumes.js";
 
-const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes, history: historyPage };
+const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes, alerts, history: historyPage };
 const AGAIN_MS = 1500;
 
 const model = new Model();
 const context = { model, readOnly: false };
-const [content, nav, link, version] = ["content", "nav", "link", "version"].map((id) => document.getElementById(id));
+const [content, nav, link, version, old] = ["content", "nav", "link", "version", "old"].map((id) => document.getElementById(id));
 let [view, due, versionLoaded, pastLoaded] = [null, false, false, false];
 
 function show() {
@@ -30,7 +32,7 @@ function show() {
   view = chosen(context, id);
   content.replaceChildren(view.element);
   document.title = `${view.title} · Shoal`;
-  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
+  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/alerts", "Alerts"], ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
   nav.replaceChildren(...links.map(([href, text]) =>
     el("a", { href, "aria-current": view.title === text.replace("This host", "Host") && "page" }, text)));
   view.update({ ...nothing(), all: true });
@@ -40,8 +42,13 @@ function draw() {
   due = false;
   const touched = model.taken();
   view?.update(touched);
-  link.className = model.lost ? "lost" : "live";
-  link.textContent = model.lost ? "The engine does not respond" : context.readOnly ? "Live, read-only" : "Live";
+  const leaderless = model.leaderless();
+  link.className = model.lost || leaderless ? "lost" : "live";
+  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : context.readOnly ? "Live, read-only" : "Live";
+  old.hidden = !model.lost && !leaderless;
+  old.textContent = model.lost ? "This page gets no news, so the state below is old."
+    : leaderless ? `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.` : "";
+  content.classList.toggle("old", !old.hidden);
   if (model.lost) versionLoaded = false; // the daemon may come back as another release
   else if (!versionLoaded) loadVersion();
 }

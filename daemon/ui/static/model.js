@@ -48,6 +48,7 @@ export class Model {
     this.standings = new Map();
     this.ranks = null;
     this.silent = new Set(); // nodes whose managers the leader does not hear
+    this.unreached = new Set(); // without a leader, nodes that this manager cannot reach
     this.readings = new Map(); // what hosts use
     this.problems = []; // what the managers find wrong, the worst first
     this.wrong = []; // the same, each followed by its consequences
@@ -80,6 +81,12 @@ export class Model {
       const all = this.problems.flatMap((trouble) => [trouble, ...trouble.Consequences ?? []]);
       for (const { ID } of [...this.wrong, ...all]) this.touched.services.add(ID);
       this.wrong = all.map((trouble) => ({ Kind: "", ID: "", Why: "", Cure: "", ...trouble }));
+      const unreached = this.leaderless() ? this.wrong.filter((trouble) => trouble.Key.startsWith("node-down/")) : [];
+      if (unreached.length || this.unreached.size) {
+        this.standings.clear();
+        this.touched.all = true;
+      }
+      this.unreached = new Set(unreached.map((trouble) => trouble.ID));
     }
     for (const [id, cpu, memory, disk, diskSize] of message.Uses ?? []) {
       this.readings.set(id, { cpu: cpu / 1000, memory, disk, diskSize });
@@ -200,6 +207,15 @@ export class Model {
 
   // --- what follows from it ------------------------------------------------------------------------------------------
 
+  /** The problem of a manager without a leader, whose copy of the state gets no changes. */
+  leaderless() {
+    return this.problems.find((problem) => problem.Key === "no-leader");
+  }
+
+  isSilent(id) {
+    return this.silent.has(id) || this.unreached.has(id);
+  }
+
   kind(task) {
     if (task.state === "complete") return "done";
     if (["failed", "rejected", "orphaned", "shutdown", "remove"].includes(task.state)) return "failed";
@@ -215,11 +231,13 @@ export class Model {
   }
 
   #seen(id) {
-    return this.nodes.get(id)?.State !== "down";
+    return this.nodes.get(id)?.State !== "down" && !this.unreached.has(id);
   }
 
   taskName(task) {
     const service = this.services.get(task.service)?.Name ?? "task";
+    // Tasks of a job have no slot to tell them apart.
+    if (!task.slot && this.services.get(task.service)?.Mode === "replicated-job") return `${service}.${task.id.slice(0, 6)}`;
     return `${service}.${task.slot || this.nodes.get(task.node)?.Name || "?"}`;
   }
 

@@ -1,6 +1,7 @@
 // One node: its tasks, and whether it takes more.
 
 import { change, get } from "./api.js";
+import { changes } from "./changes.js";
 import { bytes, el, facts, fill, section } from "./dom.js";
 import { field, labelsOf, present, spot } from "./forms.js";
 import { percent } from "./model.js";
@@ -16,6 +17,7 @@ export function node({ model, readOnly }, id) {
   const labels = el("textarea", { rows: 3, spellcheck: "false", placeholder: "name=value, one per line" });
   const capacity = () => ({ cpus: model.nodes.get(id)?.NanoCPUs / 1e9, memory: model.nodes.get(id)?.MemoryBytes });
   const [charts, past] = [model.nodes.has(id) ? rates({ node: id }, { capacity }) : null, timeline({ node: id })];
+  const made = readOnly ? null : changes(id);
   charts?.element.append(use);
 
   async function update(edit) {
@@ -23,6 +25,7 @@ export function node({ model, readOnly }, id) {
     edit(now.Spec);
     await change(`nodes/${id}/update`, { version: now.Version.Index }, now.Spec);
     await load();
+    made?.refresh();
   }
 
   async function load() {
@@ -41,7 +44,7 @@ export function node({ model, readOnly }, id) {
   const element = el("div.detail", null, head, !readOnly && el("div.actions", null,
     field("Availability", choice, "Set", () => update((spec) => { spec.Availability = choice.value; })),
     field("Labels", labels, "Save", () => update((spec) => { spec.Labels = labelsOf(labels.value); }))),
-  charts?.element, section("Tasks", tasks), past.element, section("About", about));
+  charts?.element, section("Tasks", tasks), past.element, made?.element, section("About", about));
 
   /** Of the whole host, beside what the tasks reserve. */
   function measure(row) {
@@ -61,6 +64,7 @@ export function node({ model, readOnly }, id) {
     close() {
       charts?.close();
       past.close();
+      made?.close();
     },
     update(touched) {
       const row = model.nodes.get(id);
@@ -75,7 +79,7 @@ export function node({ model, readOnly }, id) {
       if (!touched.all && !touched.nodes.has(id)) return;
       fill(head, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / Node"), el("h1", null, row.Name),
         el(`p.verdict${row.State === "ready" ? ".good" : ".bad"}`, { role: "status" }, el("b", null, row.State),
-          row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leader" : model.silent.has(id) ? " · its manager is unreachable" : ""}`));
+          row.Message && ` ${row.Message}`, ` · ${row.Availability}${id === model.leader ? " · leader" : model.isSilent(id) ? " · its manager is unreachable" : ""}`));
       fill(tasks, taskTable(model, model.tasksOf(model.ofNode, id), { node: false }));
       if (touched.all || touched.objects.has(id)) spot(head, load);
     },

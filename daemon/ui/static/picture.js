@@ -115,7 +115,7 @@ export class Picture {
       const tasks = model.tasksOf(model.ofNode, id);
       const running = tasks.filter((task) => model.kind(task) === "running").length;
       const [cpus, kept] = [node.NanoCPUs, reserved.cpus].map((each) => +(each / 1e9).toFixed(2));
-      return [el("a", { href: `#/node/${id}` }, node.Name), model.silent.has(id) ? "unreachable" : node.State, node.Availability,
+      return [el("a", { href: `#/node/${id}` }, node.Name), model.isSilent(id) ? "unreachable" : node.State, node.Availability,
         id === model.leader ? "leader" : node.Role, `${running} of ${tasks.length}`, part(use?.cpu, 1, cpus), kept,
         part(use?.memory, node.MemoryBytes, bytes(node.MemoryBytes)), bytes(reserved.memory),
         part(use?.disk, use?.diskSize, bytes(use?.diskSize))];
@@ -174,7 +174,7 @@ class Tile {
 
   #label(node, tasks) {
     const leads = node.ID === this.model.leader;
-    const silent = this.model.silent.has(node.ID);
+    const silent = this.model.isSilent(node.ID);
     const state = node.State !== "ready" ? node.State : silent ? "unreachable" : node.Availability !== "active" ? node.Availability : "";
     const role = leads ? "leader" : node.Role === "manager" ? "manager" : "";
     const running = tasks.filter((task) => task.kind === "running").length;

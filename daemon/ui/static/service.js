@@ -1,12 +1,14 @@
 // One service: its tasks, usage, volumes, timeline and output, and what can be done. Of a removed one, its history.
 
 import { change, get } from "./api.js";
-import { before, bytes, duration, el, facts, fill, image, meter, moment, plural, seconds, section, table } from "./dom.js";
+import { changes as userChanges } from "./changes.js";
+import { before, bytes, dateTime, duration, el, facts, fill, image, meter, plural, seconds, section, table } from "./dom.js";
 import { doing, field, labelsOf, polled, present, removing, spot, sure } from "./forms.js";
 import { keptLogs, logs } from "./logs.js";
 import { mark } from "./marks.js";
 import { KINDS, percent, updateOf } from "./model.js";
 import { errorShare, rates } from "./rates.js";
+import { runs } from "./runs.js";
 import { linkOf, timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
 
@@ -92,8 +94,8 @@ function existing(context, id) {
       ["Placement", (template.Placement?.Constraints ?? []).join(", ")],
       ["Labels", Object.entries(found.Spec.Labels ?? {}).map(([name, value]) => `${name}=${value}`).join(", ")],
       ["Scaled", found.LastScaling && scaled(found.LastScaling)],
-      ["Next run", found.NextRun && new Date(found.NextRun).toLocaleString("en-GB")],
-      ["Created", moment(Date.parse(found.CreatedAt) / 1000)],
+      ["Next run", found.NextRun && timeOf(found.NextRun)],
+      ["Created", timeOf(found.CreatedAt)],
     ]));
     const rows = found.PreviousSpec ? differences(found.PreviousSpec, found.Spec) : [];
     const undone = found.UpdateStatus?.State.startsWith("rollback");
@@ -134,6 +136,7 @@ function existing(context, id) {
     fill(warnings, (Warnings ?? []).map((text) => el("p.note", null, text)));
     await load();
     past.refresh();
+    made?.refresh();
   }
 
   const changeTable = (from, to) => table("Changes", ["Setting", "Now", "Then"], differences(from, to)
@@ -177,10 +180,14 @@ function existing(context, id) {
     draw();
   });
 
+  const { Scheduled, Mode, RunState } = model.services.get(id);
+  const results = Mode.endsWith("-job") || (Scheduled && RunState) ? runs(id) : null;
+  const made = readOnly ? null : userChanges(id);
+
   const element = el("div.detail", null, head,
     !readOnly && el("div.actions", null, scaling, updating, promoting, anew, back,
       removing("the service", `services/${id}`, async () => { location.hash = "#/"; }, { words: "Its tasks will be stopped. Volumes are kept." })),
-    warnings, section("Tasks", tasks, failures), charts.element, http, storage, past.element, section("Log", output.element),
+    warnings, results?.element, section("Tasks", tasks, failures), charts.element, http, storage, past.element, made?.element, section("Log", output.element),
     section("About", about), section("Last update", changes),
     !readOnly && el("details", null, el("summary", null, "Edit labels"), labelling),
     el("details", null, el("summary", null, "Specification"), spec));
@@ -221,7 +228,7 @@ function existing(context, id) {
     element,
     close() {
       closed = true;
-      for (const each of [output, routes, charts, past, volumes]) each?.close();
+      for (const each of [output, routes, charts, past, volumes, results, made]) each?.close();
     },
     update(touched) {
       if (touched.all || touched.services.has(id)) draw();
@@ -237,7 +244,7 @@ export const routeLink = (url, text = url) => (/^https?:\/\/[^*]*$/.test(url) ? 
 
 /** The routes of a service, its requests and its certificates. */
 function httpSection(route) {
-  const date = (text) => (text ? new Date(text).toLocaleString("en-GB") : "–");
+  const date = (text) => (text ? timeOf(text) : "–");
   return section("HTTP", facts([
     ...[route, ...(route.NamedRoutes ?? [])].map((each) => [each.Name ? `Route ${each.Name}` : "Routes",
       [each.Urls.map((url, at) => [at > 0 && ", ", routeLink(url)]), ` → port ${each.Port}${each.Options?.length ? ` (${each.Options.join(", ")})` : ""}`]]),
@@ -251,7 +258,7 @@ function httpSection(route) {
 
 /** The last change of the number of tasks by their use. */
 function scaled({ At, Before, After, Reason }) {
-  return `from ${Before} to ${After} tasks at ${new Date(At).toLocaleString("en-GB")}: ${Reason}`;
+  return `from ${Before} to ${After} tasks at ${dateTime(seconds(At))}: ${Reason}`;
 }
 
 /** Tasks with their node and state. */
@@ -262,7 +269,7 @@ export function taskTable(model, tasks, { node = true } = {}) {
     el("span.state", { title: KINDS[model.kind(task)] }, mark(model.kind(task)), model.stateOf(task),
       model.services.get(task.service)?.CanaryTasks?.includes(task.id) && el("span.badge", null, "canary")),
     ...(node ? [task.node ? el("a", { href: `#/node/${task.node}` }, model.nodes.get(task.node)?.Name ?? task.node) : "none yet"] : []),
-    el("time", { title: new Date(task.since * 1000).toLocaleString("en-GB") }, moment(task.since)),
+    el("time", null, dateTime(task.since)),
     task.reason,
   ]));
 }

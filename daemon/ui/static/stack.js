@@ -1,7 +1,7 @@
 // A stack: its compose file in an editor, what a deployment would change, its history, and how to remove it all.
 
 import { get, stack as ask, stackFile } from "./api.js";
-import { el, fill, moment, plural, section, table } from "./dom.js";
+import { dateTime, el, fill, plural, section, table } from "./dom.js";
 import { doing, spot, sure } from "./forms.js";
 
 const EXAMPLE = `services:
@@ -16,7 +16,7 @@ const HISTORY_MS = 3000;
 
 function revisions(name, { Lock, Revisions }) {
   const rows = Revisions.toReversed().map((each) => [String(each.Number),
-    el("time", { datetime: each.Time, title: each.Time }, moment(Date.parse(each.Time) / 1000)), each.User, each.Commit,
+    el("time", { datetime: each.Time, title: each.Time }, dateTime(Date.parse(each.Time) / 1000)), each.User, each.Commit,
     each.Result + (each.RollbackTo ? ` (rollback to ${each.RollbackTo})` : ""), each.Changed.join(", ")]);
   return [Lock && el("p", null, `${Lock.Holder} is deploying this stack.`),
     table("Revisions", ["Revision", "Time", "User", "Commit", "Result", "Changed services"], rows, { empty: "No deployments are recorded." }),

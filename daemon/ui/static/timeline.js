@@ -1,13 +1,13 @@
 // What has happened: deployments and other events, failed tasks, and problems. The managers keep it.
 
 import { get } from "./api.js";
-import { dateTime, duration, el, fill, plural, seconds, section, table } from "./dom.js";
+import { dateTime, duration, el, fill, seconds } from "./dom.js";
 import { polled } from "./forms.js";
 
 const REFRESH_MS = 5000;
 const PAGE = 100;
 const ENTRIES_MAX = 1000;
-const KINDS = { "": "Everything", event: "Events", task: "Failed tasks", problem: "Problems" };
+const KINDS = { "": "Everything", event: "Events", task: "Failed tasks", problem: "Problems", alert: "Alerts" };
 
 export const toneOf = (entry) => ({ fault: "bad", warning: "warn" })[entry.Severity] ?? "";
 
@@ -47,7 +47,7 @@ export function folded(entries) {
 
 export const missingLines = (what, nodes) => nodes.map((each) => el("p.quiet", null, `${what} of ${each.Node} are missing: ${each.Reason}.`));
 
-/** `query`: the service or node. `loaded` gets each response. */
+/** `query`: the service, node or kind. `loaded` gets each response. */
 export function timeline(query, loaded = () => {}) {
   const list = el("div", { click: ({ target }) => {
     if (!target.matches(".unfold")) return;
@@ -67,7 +67,7 @@ export function timeline(query, loaded = () => {}) {
     again();
   } }, "Show older entries");
   const poll = polled(list, REFRESH_MS, async (signal) => {
-    const found = await get("swarm/timeline", { ...query, kind: kind.value, limit, until }, signal);
+    const found = await get("swarm/timeline", { kind: kind.value, ...query, limit, until }, signal);
     const lines = (kind.value ? found.Entries : folded(found.Entries)).map((each) => (typeof each === "number"
       ? el("li", null, el("button.unfold", { type: "button" }, `Show ${each} more such tasks`)) : line(each, query.service ?? query.node)));
     fill(list, lines.length ? el("ol.timeline", null, lines)
@@ -77,24 +77,6 @@ export function timeline(query, loaded = () => {}) {
     loaded(found);
   });
   const element = el("section", { "aria-label": "Timeline" },
-    el("div.row", null, el("h2", null, "Timeline"), kind, el("label.inline", null, "Until", end)), list, older);
+    el("div.row", null, el("h2", null, query.kind ? "Sent and silenced" : "Timeline"), !query.kind && kind, el("label.inline", null, "Until", end)), list, older);
   return { element, refresh: poll.now, close: poll.close };
-}
-
-/** The page for the whole swarm, which also leads to removed services. */
-export function history() {
-  const [services, shown] = [el("div"), timeline({}, draw)];
-
-  function draw({ Services }) {
-    const rows = Services.toSorted((one, other) => Boolean(other.Failures) - Boolean(one.Failures)).map((each) => [
-      el("a", { href: `#/service/${each.ID}` }, each.Name), each.Removed ? "removed" : "present", plural(each.Failures, "task"),
-      each.FirstFailure ? el("a", { href: linkOf(each.FirstFailure) }, timeOf(each.FirstFailure.Time)) : "",
-      each.LastFailure ? timeOf(each.LastFailure) : ""]);
-    fill(services, table("Services", ["Service", "State", "Failed", "First failure", "Last failure"], rows,
-      { empty: "No task has failed, and no service was removed." }));
-  }
-
-  return { title: "History", update() {}, close: shown.close, element: el("div.detail", null,
-    el("div", null, el("p.path", null, el("a", { href: "#/" }, "Swarm"), " / History"), el("h1", null, "History")),
-    section("Failed and removed services", services), shown.element) };
 }

@@ -236,6 +236,8 @@ async def test_read_only_changes_nothing(world: World) -> None:
     assert (await world.ask("GET", "/session"))[1] == {"ReadOnly": True}
     assert (await world.ask("GET", "/api/info"))[0] == 200
     assert (await world.ask("POST", "/api/services/web/update", json={}))[0] == 403
+    assert (await world.ask("POST", "/api/swarm/alerts/silences", json={}))[0] == 403
+    assert (await world.ask("GET", "/api/audit"))[0] == 403
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 403
     assert not world.daemon.changes
 

@@ -242,3 +242,20 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
 )
 def test_what_a_form_can_t_take_is_named(call: str, why: str) -> None:
     assert why in run("create.js", f"try {{ it.{call}; }} catch (error) {{ return error.message; }}")
+
+
+def test_a_run_has_the_result_of_its_last_tasks() -> None:
+    tasks = [
+        {
+            "JobIteration": {"Index": number},
+            "NodeID": "n1",
+            "Slot": 1,
+            "CreatedAt": f"2026-01-01T00:0{minute}:00Z",
+            "Status": {"State": state, "Timestamp": f"2026-01-01T00:0{minute}:05Z"},
+        }
+        for minute, (number, state) in enumerate(
+            [(1, "failed"), (1, "complete"), (2, "shutdown"), (3, "failed"), (4, "running")]
+        )
+    ]
+    results = run("runs.js", f"return it.runsOf({json.dumps(tasks)}).map((run) => run.result);")
+    assert results == ["running", "failed", "stopped", "completed"]

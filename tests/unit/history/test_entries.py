@@ -3,9 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from api.types.alerts import AlertReceiver, AlertSettings, Destination, Mailbox, Silence
 from api.types.objects import MISPLACED, CanaryStatus, Meta, NodeState, TaskState, TaskStatus, UpdateStatus
 from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
-from api.types.swarm import ContainerSpec, RestartPolicy, TaskSpec
+from api.types.stacks import StackRevision
+from api.types.swarm import ContainerSpec, PinnedImage, RestartPolicy, TaskSpec
+from api.types.volumeidentity import Member
+from api.types.volumesets import VolumeSet
 from base.clock import NS, rfc3339nano
 from daemon.history.entries import of_changes
 from daemon.history.merge import merged
@@ -19,7 +23,10 @@ NEXT = make.service(2, task=TaskSpec(container_spec=ContainerSpec(image="web:2",
 
 class OneNode:
     def get(self, kind, node_id):
-        return make.node(node_id)
+        return make.node(node_id, away_until=1300 * NS if node_id == "rebooting" else 0)
+
+    def service_named(self, name):
+        return WEB
 
 
 def entries(table, old, new, now=7):
@@ -110,3 +117,46 @@ def test_managers_agree_on_one_entry():
     assert [(each.time_ns // NS, each.last_seen_ns // NS) for each in found] == [(900, 950), (100, 260)]
     removals = [*entries("services", WEB, None, now=500), *entries("services", WEB, None, now=20)]
     assert [each.time_ns for each in merged(removals)] == [20]
+
+
+def test_a_planned_reboot_is_no_failure():
+    node = make.node("n1", away_until=1300 * NS, meta=Meta(updated_at=1020 * NS))
+    down = replace(node, status=replace(node.status, state=NodeState.DOWN, message="heartbeat failure"))
+    assert texts("nodes", node, down) == [("was stopped", "it has announced its return", "")]
+    for on, code, kind in (("rebooting", 143, "event"), ("rebooting", 1, "task"), ("n1", 143, "task")):
+        status = TaskStatus(state=TaskState.FAILED, timestamp=1001 * NS, exit_code=code, err="task: non-zero exit")
+        [entry] = entries("tasks", None, replace(make.task(WEB, on=on), status=status))
+        assert (entry.kind, entry.severity) == (kind, FAULT if kind == "task" else "")
+
+
+def test_a_deployment_names_its_revision_user_and_build():
+    revision = StackRevision(id="shop/7", stack="shop", number=7, user="ann", commit="1a2b3c")
+    assert texts("stack_revisions", None, revision) == [("began a deployment", "revision 7, by ann, commit 1a2b3c", "")]
+    template = replace(WEB.spec.task_template, pinned_image=PinnedImage(id="sha256:1"))
+    built = replace(WEB, spec=replace(WEB.spec, task_template=template, labels={"com.docker.compose.image": "1"}))
+    assert texts("services", WEB, built) == [("updated", "changed the build of image busybox", "")]
+
+
+def test_moves_silences_and_sent_alerts_leave_entries():
+    data = VolumeSet(id="set", members=[Member(service="web", slot=1)], volumes=["data"], node_id="n1")
+    moved = texts("volumesets", data, replace(data, node_id="n2"))
+    assert moved == [("has its data on host-n2 instead of host-n1", "volume data", "")]
+
+    silenced = AlertSettings(silences=[Silence(target="w1", until=3600 * NS, comment="private")])
+    assert texts("alert_settings", None, silenced) == [("Silenced w1 until 1970-01-01T01:00:00Z", "", "")]
+    assert texts("alert_settings", silenced, None) == [("Ended the silence of w1", "", "")]
+
+    receiver = AlertReceiver(id="ops", destination=Destination(url="https://hidden"))
+    sent = replace(receiver, mailbox=Mailbox(delivered_at=5, delivered_title="Fault: x"))
+    assert texts("alert_receivers", receiver, sent) == [("Sent to ops", "Fault: x", "")]
+    assert texts("alert_receivers", sent, sent) == texts("alert_receivers", sent, None) == []
+
+
+def test_a_problem_does_not_end_before_its_start_when_the_clock_goes_back():
+    tracker, problem = (
+        ProblemTracker(),
+        Problem(about="", what="x", key="k", severity=FAULT, since=rfc3339nano(9000 * NS)),
+    )
+    tracker.observe([problem], 9010 * NS)
+    [entry] = tracker.observe([], 2000 * NS)
+    assert entry.time_ns <= entry.last_seen_ns

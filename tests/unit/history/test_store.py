@@ -126,3 +126,11 @@ async def test_a_node_that_leaves_forgets(store):
     await store.flush()
     await store.clear()
     assert await read(store) == []
+
+
+def test_a_stack_does_not_select_another_whose_name_begins_with_its_own(db):
+    created = [failure(1, "shop_web", stack="shop"), failure(2, "shop_staging_web", stack="shop_staging")]
+    deployed = TimelineEntry(key="deployed", time_ns=5 * NS, kind="event", type="stack", name="shop")
+    db.write([*created, failure(3, "shop_staging_web"), failure(4, "shop_removed_long_ago"), deployed])
+    assert keys(db, stack="shop") == ["deployed", "shop_removed_long_ago4", "shop_web1"]
+    assert keys(db, stack="shop_staging") == ["shop_staging_web3", "shop_staging_web2"]
