@@ -1,4 +1,4 @@
-"""The drill: ordinary operation sends nothing, and each incident sends one message and one resolution.
+"""The drill: ordinary operation sends nothing, and each fault is sent and later resolved.
 
 The receiver runs on the lab's registry host, which no incident touches. Incidents that do not affect each other run at
 the same time.
@@ -6,12 +6,14 @@ the same time.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -23,6 +25,7 @@ from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import CGROUP, VENV_BIN
 from lab.wait import until
+from tests.browser import Browser, shown
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.support import alertreceiver
@@ -32,6 +35,7 @@ HOOK = f"http://{REGISTRY}:8099/hook"
 DATA = "/var/lib/shoal"
 SERVE = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
 FAIL_REQUESTS = "mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; printf '#!/bin/sh\\necho Status: 500\\necho\\n' >x; chmod +x x; "
+HANG_REQUESTS = "mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; printf '#!/bin/sh\\nsleep 1d\\n' >x; chmod +x x; "
 SLEEP = ("busybox", "sleep", "1d")
 QUICK = ("--stop-grace-period=1s", "--no-resolve-image", "-d")
 
@@ -92,23 +96,27 @@ class Drill:
         assert all_told(), json.dumps([self.messages(), self.problems()], indent=1)
 
     def expect_faults(self, texts: Mapping[str, str], timeout_s: float = 120) -> None:
-        """`texts`: by `check:name`, a part of each sentence."""
+        """`texts`: by `check:name`, a part of each sentence. Other faults must concern the same objects, or follow."""
         self.wait_for("firing", texts, timeout_s)
+        names = {name.partition(":")[2] for name in texts}
+        first = {}
         for message in self.messages():
             for each in message.get("Problems", []):
-                assert texts.get(name_of(each), "not expected") in each["What"], message["Text"]
-                assert (
-                    parse_time(message["Time"]) - parse_time(each["Since"]) < 120 * NS or "run-overdue" in each["Key"]
-                )
+                first.setdefault(name_of(each), (message, each))
+        for name, (message, each) in first.items():
+            assert each.get("Name", "") in names or "Cause" in each, message["Text"]
+            assert texts.get(name, "") in each["What"], message["Text"]
+            assert parse_time(message["Time"]) - parse_time(each["Since"]) < 120 * NS or "run-overdue" in name
 
-    def expect_resolutions(self, texts: Mapping[str, str], timeout_s: float = 150) -> None:
-        """And nothing else since the last call: each incident once, with the same key and start time."""
-        self.wait_for("resolved", texts, timeout_s)
+    def expect_resolutions(self, texts: Mapping[str, str], timeout_s: float = 150, *, once: bool = True) -> None:
+        """Of all faults since the last call, with the same key and start time."""
+        self.wait_for("resolved", dict.fromkeys(map(name_of, self.told("firing")), "") | dict(texts), timeout_s)
         firing, resolved = (
-            sorted((name_of(each), each["Key"], each["Since"]) for each in self.told(status))
+            sorted((each["Key"], each["Since"] if once else "") for each in self.told(status))
             for status in ("firing", "resolved")
         )
-        assert ([each[0] for each in firing], resolved) == (sorted(texts), firing)
+        assert set(firing) == set(resolved), json.dumps(self.messages(), indent=1)
+        assert not once or len(resolved) == len(set(resolved))
         self.checked += len(self.messages())
 
     def expect_silence(self) -> None:
@@ -180,10 +188,11 @@ def test_a_reboot_sends_nothing_and_a_lost_node_one_message_and_one_resolution()
 
         drill.lab.power_off("w1")
         drill.expect_faults(lost := {"node-down:w1": "Node w1 is down"})
-        shown = drill.alerts("")
-        assert "fault    Node w1 is down" in shown
-        assert REGISTRY not in shown + drill.alerts("--json")
+        listed = drill.alerts("")
+        assert "fault    Node w1 is down" in listed
+        assert REGISTRY not in listed + drill.alerts("--json")
         drill.lab.start("w1")
+        assert len(drill.messages()) == 1
         drill.expect_resolutions(lost)
 
 
@@ -264,6 +273,8 @@ def test_incidents_of_services(drill: Drill) -> None:
     drill.alerts("set --delay 30s")
     job, minutely = "--mode=replicated-job", "--label=shoal.schedule=* * * * *"
     drill.create("hangs", job, minutely, *SLEEP)
+    drill.create("replaced", job, minutely, "--label=shoal.schedule.overlap=replace", *SLEEP)
+    drill.create("hung", *route("hung"), "busybox", "sh", "-c", HANG_REQUESTS + SERVE)
     drill.create("oom", "--limit-memory=16m", "busybox", "sh", "-c", "sleep 40; exec tail /dev/zero")
     drill.create("slow-crash", "busybox", "sh", "-c", "sleep 45; exit 3")
     drill.create("crash", "busybox", "sh", "-c", "sleep 2; exit 3")
@@ -277,10 +288,12 @@ def test_incidents_of_services(drill: Drill) -> None:
     listen = "import socket, time; s = socket.create_server(('', 8514)); time.sleep(600)"
     with drill.background("registry", sys.executable, "-c", listen):
         drill.create("logs", *syslog, "busybox", "sh", "-c", "while sleep 1; do date; done")
-        drill.wait_running("logs", "errors", "port", "rollback")
+        drill.wait_running("logs", "errors", "port", "rollback", "hung")
     drill.update("rollback", "--args=false")
     incidents = {
         "run-overdue:hangs": "The scheduled run of hangs has not ended",
+        "no-success:replaced": "No scheduled run of replaced has succeeded",
+        "site-down:hung": "The site hung.test is down",
         "crash-loop:oom": "oom runs out of memory after 4",
         "crash-loop:slow-crash": "slow-crash exits with code 3 after 4",
         "crash-loop:crash": "crash exits with code 3 after ",
@@ -292,19 +305,20 @@ def test_incidents_of_services(drill: Drill) -> None:
         "update:rollback": "The update of rollback failed, and was rolled back",
         "log-receiver:logs": "logs: the syslog receiver of its logs is unreachable",
     }
-    with drill.requests("errors", "port", path="/cgi-bin/x"):
-        drill.expect_faults(incidents, timeout_s=270)
+    with drill.requests("errors", "port", path="/cgi-bin/x"), drill.requests("hung", path="/cgi-bin/x"):
+        drill.expect_faults(incidents, timeout_s=300)
         drill.lab.stop(leader := drill.leader())  # a new leader repeats nothing
         drill.lab.start(leader)
         swarm.wait_ready(drill.lab, 4)
-        drill.update("errors", "--args=sh -c '" + SERVE + "'")
+        for name in ("errors", "hung"):
+            drill.update(name, "--args=sh -c '" + SERVE + "'")
         drill.update("port", "--label-add=shoal.http.port=80")
         drill.update("sick", "--no-healthcheck", "--args=sh -c '" + SERVE + "'")
         drill.update("image", "--image=busybox", "--args=sleep 1d")
         drill.update("logs", "--log-driver=json-file")
         for name in ("oom", "slow-crash", "crash"):
             drill.update(name, "--args=sleep 1d")
-        for name in ("hangs", "cron"):
+        for name in ("hangs", "cron", "replaced"):
             drill.update(name, "--args=true", "--force")
         drill.update("rollback", "--env-add=FIXED=1")
         drill.expect_resolutions(incidents)
@@ -366,8 +380,20 @@ def test_a_host_at_its_memory_limit(drill: Drill) -> None:
     drill.expect_resolutions(incident)
 
 
+async def expect_old_state(socket: Path, picture: Path) -> None:
+    async with Browser() as browser:
+        with shown(socket) as link:
+            tab = await browser.open(link, width=1400)
+            await tab.until_text("This manager has had no leader since")
+            await tab.until("document.querySelectorAll('.node.down').length === 2")
+            await tab.until_text("0/1")
+            await tab.overview(picture, whole=True)
+            await tab.click("nav a", "Alerts")
+            await tab.until("/Sent to hook.*shop.test is down/s.test(document.body.innerText)", 30)
+
+
 @pytest.mark.thorough
-def test_lost_nodes(drill: Drill) -> None:
+def test_lost_nodes(drill: Drill, tmp_path: Path) -> None:
     lab = drill.lab
     drill.alerts("set --delay 10s")
     drill.create("agent", "--mode=global", "--network=back", *SLEEP)
@@ -378,8 +404,8 @@ def test_lost_nodes(drill: Drill) -> None:
     lab.power_off("w1")
     drill.expect_faults(worker := {"node-down:w1": "Node w1 is down"})
     assert time.monotonic() - began < 120
-    consequences = [each["What"] for each in drill.told("firing")[0]["Consequences"]]
-    assert consequences == ["db is missing 1 task", "The site db.test is down"]
+    drill.expect_faults(worker | {"site-down:db": "The site db.test is down"})
+    assert drill.messages()[-1]["Title"] == "[shoal] Fault: The site db.test is down; Node w1 is down"
     lab.start("w1")
     drill.expect_resolutions(worker)
 
@@ -390,11 +416,19 @@ def test_lost_nodes(drill: Drill) -> None:
     assert "one more manager ends the quorum" in drill.told("firing")[0]["Why"]
 
     (second,) = {"m1", "m2", "m3"} - {leader, survivor}
+    drill.create("shop", *route("shop"), "busybox", "sh", "-c", SERVE, on=second)
+    drill.wait_running("shop")
     lab.power_off(second)
-    drill.expect_faults(both := manager | {"no-leader:": "The swarm has no leader"})
+    lost = {"no-leader:": f"{survivor} has no leader, and cannot reach", f"node-down:{second}": " is unreachable"}
+    drill.expect_faults(both := manager | lost | {"site-down:shop": f"The site shop.test is down at {survivor}"})
+    assert "--force-new-cluster" not in drill.messages()[-1]["Text"]
     began = time.monotonic()
     assert drill.problems()[0]["Key"] == "no-leader"
     assert time.monotonic() - began < 5
+    asyncio.run(expect_old_state(lab.socket(survivor), tmp_path / "leaderless.png"))
     lab.start(second)
     lab.start(leader)
-    drill.expect_resolutions(both)
+    drill.expect_resolutions(both, once=False)  # the old leader and the survivor have both told of the first manager
+    past = [entry["Text"] for entry in drill.docker.http("GET", "/swarm/timeline?kind=problem").value["Entries"]]
+    assert any(text.startswith("The site shop.test is down") for text in past)
+    assert any(text.endswith(("is unreachable", "is down")) and second in text for text in past)
