@@ -22,7 +22,7 @@ from api.types.levels import ALERTS_LEVEL, Need
 from base.clock import NS, rfc3339nano
 from manager import operations as ops
 from manager.alerts import decide, senders, validate
-from manager.alerts.loop import Mailboxes, origin_of
+from manager.alerts.loop import QuorumMailboxes, origin_of
 from manager.alerts.mutations import find_receiver
 from manager.controlapi.control import Leader
 from manager.controlapi.featurelevel import check_level
@@ -33,8 +33,7 @@ from manager.store.store import Store
 class AlertsApi:
     """Satisfies `api.server.routers.alerts.AlertsBackend`."""
 
-    def __init__(self, store: Store, leader: Leader, node_id: str, has_leader: bool, own: Mailboxes) -> None:
-        """`own`: the mailboxes that this manager uses without a leader."""
+    def __init__(self, store: Store, leader: Leader, node_id: str, has_leader: bool, own: QuorumMailboxes) -> None:
         self._own = own
         self._store, self._leader, self._node_id, self._has_leader = store, leader, node_id, has_leader
 

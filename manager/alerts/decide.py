@@ -22,6 +22,7 @@ from api.types.overview import FAULT, Problem, ProblemEntry, flattened
 from api.types.stacks import STACK_LABEL
 from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
+from manager.alerts.formats import title
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import Entry, check_of, damage_first, key
 from manager.store.view import View
@@ -125,6 +126,6 @@ def without(mailbox: Mailbox, message: Message) -> Mailbox:
     return replace(mailbox, queue=[queued for queued in mailbox.queue if queued.id != message.id])
 
 
-def delivered(mailbox: Mailbox, message: Message, title: str, error: str, now: int) -> Mailbox:
+def delivered(mailbox: Mailbox, message: Message, error: str, now: int) -> Mailbox:
     """`error`: about recipients that did not get it."""
-    return replace(without(mailbox, message), error=error, delivered_at=now, delivered_title=title)
+    return replace(without(mailbox, message), error=error, delivered_at=now, delivered_title=title(message))

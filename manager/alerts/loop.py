@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -20,10 +20,9 @@ from msgspec.structs import replace
 from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox, Message
 from api.types.objects import Node
-from api.types.overview import Problem
 from base.atomicfile import write_durably
 from base.clock import NS, parse_time
-from manager.alerts import decide, formats, senders
+from manager.alerts import decide, senders
 from manager.alerts.senders import DeliveryError
 from manager.problems.alertproblems import settings_of
 from manager.problems.problemlist import ProblemList
@@ -43,14 +42,6 @@ EXPIRY_NS: Final = 24 * 3600 * NS
 Change = Callable[[Mailbox], Mailbox]
 
 
-class Mailboxes(Protocol):
-    def get(self, receiver: AlertReceiver) -> Mailbox: ...
-
-    async def change(self, name: str, change: Change) -> None: ...
-
-    def reports(self, problem: Problem) -> bool: ...
-
-
 class LeaderMailboxes:
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -64,9 +55,6 @@ class LeaderMailboxes:
                 batch.put(replace(receiver, mailbox=change(receiver.mailbox)))
 
         await self._store.update(Component.MANAGER, put)
-
-    def reports(self, problem: Problem) -> bool:
-        return check_of(problem) != "no-leader"
 
 
 class QuorumMailboxes:
@@ -89,8 +77,8 @@ class QuorumMailboxes:
             except OSError as error:  # which may be why there is no quorum
                 log.warning("failed to save sent alerts path=%s reason=%s", self._path, error)
 
-    def reports(self, problem: Problem) -> bool:
-        return check_of(problem) == "no-leader"
+
+Mailboxes = LeaderMailboxes | QuorumMailboxes
 
 
 def origin_of(view: View, node_id: str) -> decide.Origin:
@@ -118,7 +106,8 @@ class Notifier:
                         deliveries[each.id] = group.create_task(self._deliver(each.id), name=f"alerts {each.id}")
 
     async def _plan(self) -> None:
-        problems = list(filter(self._mailboxes.reports, await self._problem_list.look()))
+        leaderless = isinstance(self._mailboxes, QuorumMailboxes)
+        problems = [root for root in await self._problem_list.look() if (check_of(root) == "no-leader") == leaderless]
         view, now = self._store.view(), self._store.clock.now_ns()
         settings = settings_of(view)
         faults = decide.unsilenced(view, settings.silences, problems, now)
@@ -150,10 +139,7 @@ class Notifier:
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, pause_s = self._store.clock.now_ns(), RETRY_S
-                title = formats.title(message)
-                await self._record(
-                    name, partial(decide.delivered, message=message, title=title, error=complaint, now=now)
-                )
+                await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
 
     async def _failed(self, receiver: AlertReceiver, message: Message, error: str) -> None:
         if error != self._mailboxes.get(receiver).error:

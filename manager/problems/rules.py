@@ -105,8 +105,9 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += proxy_problems(view, observations.usages)
     found += observations.http_errors
     found += host_problems(view, observations.usages)
-    if not observations.contacts.unreachable:  # lost hosts would look like a firewall, since nobody marks them down
-        found += path_problems(view, observations.usages, now)
+    # Without a leader nobody marks lost hosts as down, so this node's probes would blame a firewall.
+    reports = {node_id: usage for node_id, usage in observations.usages.items() if node_id != observations.contacts.own}
+    found += path_problems(view, reports, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
     found += alert_problems(view)
@@ -329,7 +330,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         )
     if failures.runs_to_end(service):
         found = [*failures.run_problems(service, tasks, now), *_missing(view, service, tasks, now)]
-        found += stalls.schedule_problems(service, tasks, now)
+        found += stalls.schedule_problems(view, service, tasks, now)
     else:
         found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
         found += _site_down(view, service, tasks, now, explained=bool(found))

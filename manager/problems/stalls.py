@@ -6,16 +6,18 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.types.objects import Service, Task, TaskState
+from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels import canary, volumelabels
+from manager.orchestrator.slots import takes_each
 from manager.problems.failures import slots_by_run
 from manager.spec import updatestatus
 from manager.spec.checks import service_problem
+from manager.store.view import View
 
 RUN_NS: Final = 60 * NS
 """The least time that the run of the second period gets."""
@@ -23,7 +25,7 @@ STEP_NS: Final = 10 * 60 * NS
 """For one step of an update, beyond the waits that its spec asks for."""
 
 
-def schedule_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
+def schedule_problems(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
     table = cron.of_labels(service.spec.labels)
     if table is None or service.schedule is None or not runs.has_runs(service):
         return
@@ -40,6 +42,8 @@ def schedule_problems(service: Service, tasks: Sequence[Task], now: int) -> Iter
             break
         attempts.append(began)
     since = succeeded_at or service.meta.created_at
+    if service.spec.mode.on_each_node and not any(takes_each(service, node) for node in view.all(Node)):
+        attempts.append(since)  # its runs end at once, without a task
     # The schedule may be newer than the last success, so one of its own runs must have had a whole period.
     first = min(attempts, default=table.next(service.schedule.handled_until))
     if now > max(table.next(table.next(since)), table.next(first)) + table.delay + max(took_ns, RUN_NS):

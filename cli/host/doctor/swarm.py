@@ -126,7 +126,7 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
         yield fault(
             "managers",
             f"the swarm cannot accept changes: {facts.refused or 'it has lost its quorum of managers'}",
-            _quorum_hint(count, lost=lost),
+            _quorum_hint(count, len(silent)),
         )
     elif count and count % 2 == 0:
         yield warning(
@@ -145,16 +145,18 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
             )
 
 
-def _quorum_hint(count: int, *, lost: bool) -> str:
+def _quorum_hint(count: int, silent: int) -> str:
     """Forcing a new cluster is for lost managers only, and a host that is cut off can't tell that they are lost."""
-    if not lost:
-        return "most managers accept connections and may have a leader: run shoald doctor on each of them"
-    return (
-        f"bring managers back, {count // 2 + 1} of {count} are needed; check on their own hosts whether they run, as "
-        "this host may be cut off. Only if they are lost permanently: docker swarm init --force-new-cluster on one "
-        "that "
-        "is left"
-    )
+    needed = count // 2 + 1
+    if count - silent >= needed:
+        return "most managers accept connections and may have a leader: run shoal doctor on each of them"
+    start = f"bring managers back, {needed} of {count} are needed"
+    if silent >= needed:
+        return (
+            f"{start}. They may have a quorum without this host: run docker node ls on theirs. If they are lost "
+            'permanently, read "Forcing a new cluster" in the manual'
+        )
+    return f"{start}. Only if they are lost permanently: docker swarm init --force-new-cluster on one that is left"
 
 
 def _own_delay(facts: SwarmFacts) -> float:

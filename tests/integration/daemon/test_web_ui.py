@@ -367,7 +367,7 @@ async def test_read_only(page_api: Api, browser: Browser) -> None:
         tab = await browser.open(link)
         await tab.until_text("Live, read-only")
         await tab.click("nav a", "This host")
-        await tab.until_text("Volumes")
+        await tab.until("document.querySelector('section[aria-label=Volumes]') !== null")
         assert not await tab.run("[...document.querySelectorAll('main button')].length")
         other = await browser.open(link)  # the same browser has its session still
         await other.until_text("Live, read-only")

@@ -18,7 +18,7 @@ from api.types.objects import (
     UpdateStatus,
 )
 from api.types.overview import FAULT, flattened
-from api.types.swarm import UpdateConfig
+from api.types.swarm import GlobalJob, ServiceMode, UpdateConfig
 from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
 from base.clock import NS
 from manager.problems import stalls
@@ -138,6 +138,12 @@ def test_a_schedule_that_starts_no_runs_is_a_fault_but_a_new_schedule_is_not():
     assert faults(*items, now=(START_S + 170) * NS) == []
     assert faults(*items, now=(START_S + 190) * NS) == [NO_SUCCESS]
     assert faults(*scheduled([TaskState.COMPLETE], handled_s=NOW_S), now=NOW + 50 * NS) == []
+
+
+def test_a_global_job_without_a_node_has_no_success():
+    job, done = scheduled([TaskState.COMPLETE], handled_s=START_S + 180)
+    job = replace(job, spec=replace(PINNED.spec, labels=job.spec.labels, mode=ServiceMode(global_job=GlobalJob())))
+    assert faults(DRAINED, job, done, now=(START_S + 190) * NS) == [NO_SUCCESS]
 
 
 def test_a_drain_does_not_excuse_a_schedule():

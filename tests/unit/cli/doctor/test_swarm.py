@@ -120,6 +120,8 @@ def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
     found = bad(replace(WELL, reached=managers(0.001, None, None)))
     assert [each.level for each in found] == [Level.FAULT] * 3
     assert ("lost its quorum" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
+    assert "force-new-cluster" not in found[-1].hint
+    assert "force-new-cluster" in bad(replace(WELL, reached=managers(0.001, None)))[-1].hint
 
 
 def test_managers_are_judged_by_trying_them_alone() -> None:
