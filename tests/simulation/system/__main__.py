@@ -1,0 +1,61 @@
+"""Search for sequences that violate a guarantee, or replay one."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+import sys
+import time
+
+from tests.simulation.system import scenario, search
+
+
+def _arguments():
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.system", description=__doc__)
+    add = parser.add_argument
+    add("--seed", type=int, default=1, help="the first seed")
+    add("--count", type=int, default=1, help="the number of seeds")
+    add("--minutes", type=float, help="search for this long instead")
+    add("--steps", nargs="*", metavar="NAME:SEED", help="run these steps instead of the seed's own")
+    add("--only", action="append", default=[], metavar="GUARANTEE", help="check only this one; repeatable")
+    add("--no-shorten", action="store_true", help="only name the failures")
+    add("--output", action="store_true", help="also print the commands' output, and that of passing sequences")
+    add("--verbose", action="store_true", help="print all logs")
+    return parser.parse_args()
+
+
+def main():
+    given, began = _arguments(), time.monotonic()
+    search.prepare()
+    count = failures = virtual_s = 0
+    for seed in itertools.count(given.seed):
+        if time.monotonic() - began > given.minutes * 60 if given.minutes else count == given.count:
+            break
+        steps = scenario.draw(seed) if given.steps is None else [_step(word) for word in given.steps]
+        result = search.run(seed, steps, only=given.only, verbose=given.verbose)
+        count, virtual_s = count + 1, virtual_s + result.virtual_s
+        failures += bool(result.guarantee)
+        if result.guarantee and not given.no_shorten and given.steps is None:
+            steps, result = search.shorten(seed, steps, result, only=given.only)
+        if given.output or (result.guarantee and not given.no_shorten):
+            print(search.report(seed, steps, result, with_output=given.output), end="\n\n")
+        elif result.guarantee:
+            first, *more = result.text.strip().splitlines()
+            print(f"seed {seed}:", first, *more[-1:])
+    minutes = (time.monotonic() - began) / 60
+    print(
+        f"{count} sequences, {failures} failures, {count / minutes:.1f} a minute, {virtual_s / 60:.0f} virtual minutes"
+    )
+    return 1 if failures else 0
+
+
+def _step(word):
+    name, _, number = word.partition(":")
+    return name, int(number or 0)
+
+
+if __name__ == "__main__":
+    if os.environ.get("PYTHONHASHSEED") != "0":  # otherwise sets of strings have another order in each replay
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], os.environ | {"PYTHONHASHSEED": "0"})
+    sys.exit(main())

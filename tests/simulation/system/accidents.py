@@ -1,0 +1,41 @@
+"""What happens to a command while it runs: a lost request or response, a second client, an election, its own death."""
+
+from __future__ import annotations
+
+KINDS = ("lose request", "lose response", "kill client", "second client", "lose request and scale", "kill leader")
+
+
+def draw(user, rng):
+    """A function for `Command.accident`, or None. It acts at one of the command's requests that change something."""
+    kind, happens, number = rng.choice(KINDS), rng.random() < user.accident_share, rng.randint(1, 2)
+    target = rng.choice(["/update", "/update", "/services", "/secrets", "/revisions", "/result"])
+    count = rng.randint(1, 6)
+    if not happens:
+        return None
+    seen = []
+
+    def at_request(command, request):
+        if request.startswith("GET") or target not in request or "/plan" in request:
+            return None
+        seen.append(request)
+        if len(seen) != number:
+            return None
+        user.world.note(f"# meanwhile, at {request.partition('?')[0]}: {kind}")
+        user.replayable = False
+        return _act(user, command, kind, request, count)
+
+    return at_request
+
+
+def _act(user, command, kind, request, count):
+    world = user.world
+    if kind == "kill client":
+        command.kill()
+    if kind == "kill leader" and "daemon" not in user.faults and (leader := world.leader()) is not None:
+        leader.kill_daemon()
+        user.faults["daemon"] = leader.start_daemon
+        user.disturb()
+    if kind in ("second client", "lose request and scale"):
+        name = command.project.with_role("web")[0].full_name
+        user.second_client = world.user.spawn(world.docker("service", "scale", "--detach", f"{name}={count}"))
+    return "lose request" if kind == "lose request and scale" else kind

@@ -1,0 +1,157 @@
+"""What goes wrong. A fault lasts until the step `repair`, or until the end of the run."""
+
+from __future__ import annotations
+
+from tests.simulation.system.steps import step
+from tests.simulation.system.world import MANAGERS
+
+FAULTS = []
+
+
+def fault(weight):
+    def register(function):
+        FAULTS.append(function.__name__)
+        return step(weight)(function)
+
+    return register
+
+
+def _host(user, rng):
+    """Mostly one that matters: the leader, or one with a database or the site."""
+    world = user.world
+    busy = [container.host for container in world.containers() if container.role in ("db", "web")]
+    databases = [container.host for container in world.containers() if container.role == "db"]
+    kinds = [[world.leader()], busy, databases, list(world.hosts.values())]
+    host = rng.choice(rng.choice(kinds) or [None])
+    return host if host is not None and host.daemon_runs else None
+
+
+def _begin(user, name, line, repair_line, repair):
+    """`repair`: a function, which may return a coroutine."""
+
+    async def end():
+        user.world.note(repair_line)
+        if (pending := repair()) is not None:
+            await pending
+
+    user.world.note(line)
+    user.faults[name] = end
+    user.had_trouble = True
+
+
+@fault(4)
+async def power_loss(user, rng):
+    host = _host(user, rng)
+    if host is not None and sum(not other.powered for other in user.world.hosts.values()) < 3:
+        name = host.name
+        _begin(user, f"power {name}", f"lab power-off {name}", f"lab power-on {name}", host.power_on)
+        host.power_off()
+        await user.world.sleep(rng.choice([0, 5, 30, 140]))
+
+
+@fault(1)
+async def lose_quorum(user, rng):
+    for name in rng.sample(MANAGERS, 2):
+        if (host := user.world.hosts[name]).daemon_runs:
+            _begin(user, f"power {name}", f"lab power-off {name}", f"lab power-on {name}", host.power_on)
+            host.power_off()
+    await user.world.sleep(rng.choice([30, 140]))
+    await repair(user, rng)
+
+
+@fault(2)
+async def kill_daemon(user, rng):
+    host = _host(user, rng)
+    if host is not None and "daemon" not in user.faults:
+        _begin(user, "daemon", f"lab kill {host.name}", f"lab start {host.name}", host.start_daemon)
+        host.kill_daemon()
+        await user.world.sleep(rng.choice([1, 10, 40]))
+        await end_fault(user, "daemon")
+
+
+@fault(2)
+async def partition(user, rng):
+    def set_cut_off(value):
+        host.cut_off = value
+        user.world.network.changed()
+
+    host = _host(user, rng)
+    if host is not None and "partition" not in user.faults:
+        _begin(user, "partition", f"lab isolate {host.name}", "lab heal", lambda: set_cut_off(False))
+        set_cut_off(True)
+        await user.world.sleep(rng.choice([0, 3, 30]))
+
+
+@fault(2)
+async def slow_host(user, rng):
+    host = _host(user, rng)
+    if host is not None and "slow host" not in user.faults:
+        name, normal, slow = rng.choice([("disk_s", host.disk_s, 0.3), ("latency_s", host.latency_s, 0.15)])
+        part = "each write" if name == "disk_s" else "each packet"
+        line = f"# {part} of {host.name} takes {slow} s"
+        _begin(user, "slow host", line, f"# {host.name} is fast again", lambda: setattr(host, name, normal))
+        setattr(host, name, slow)
+        user.replayable = False
+
+
+@fault(2)
+async def clock_step(user, rng):
+    """Brief, and within the hour that certificates allow."""
+    host, error_s = _host(user, rng), rng.choice([-1800, -90, 90, 1800, 1800])
+    if host is not None:
+        line = f"# the clock of {host.name} is set by {error_s:+} s"
+        _begin(user, "clock", line, "# the clock is corrected", lambda: setattr(host, "clock_error_s", 0))
+        host.clock_error_s, user.replayable = error_s, False
+        await user.world.sleep(rng.choice([3, 20, 70]))
+        await user.world.docker("node", "update", "--availability", "drain" if user.drained == "w1" else "active", "w1")
+        await end_fault(user, "clock")
+
+
+@fault(2)
+async def crash(user, rng):
+    container = rng.choice([found for found in user.world.containers() if found.role != "job"] or [None])
+    if container is not None:
+        filters = f"--filter name={container.service}.{container.slot}."
+        user.world.note(f"on {container.host.name} docker kill $(on {container.host.name} docker ps -q {filters})")
+        container.host.containers.end(container, 137)
+        user.disturb()
+
+
+@fault(2)
+async def full_disk(user, rng):
+    """Records still fit, and images do not."""
+    host = _host(user, rng)
+    if host is not None and "full disk" not in user.faults:
+        line = f"# the disk of {host.name} has no room for images"
+        _begin(user, "full disk", line, "# it has room again", lambda: setattr(host, "no_room_for_images", False))
+        host.no_room_for_images, user.replayable = True, False
+
+
+@fault(2)
+async def repository_down(user, rng):
+    repository = user.world.repository
+    if repository.reachable:
+        line = "# the backup server goes down"
+        _begin(user, "repository", line, "# the backup server is back", lambda: setattr(repository, "reachable", True))
+        repository.reachable, user.replayable = False, False
+
+
+@fault(1)
+async def receiver_down(user, rng):
+    receiver = rng.choice(user.world.receivers.all)
+    if "receiver" not in user.faults:
+        line = f"# the receiver {receiver.name} responds with 503"
+        _begin(user, "receiver", line, "# the receiver is back", lambda: setattr(receiver, "down", False))
+        receiver.down = True
+
+
+@fault(4)
+async def repair(user, rng):
+    for name in list(user.faults):
+        await end_fault(user, name)
+    await user.world.sleep(rng.choice([0, 10, 50]))
+
+
+async def end_fault(user, name):
+    await user.faults.pop(name)()
+    user.disturb()

@@ -1,0 +1,171 @@
+"""Replaces the kernel, gRPC and outside programs for the product's code.
+
+Nothing is undone: each simulation has a process of its own (`search.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import random
+import signal
+import socket
+import sys
+import time
+from functools import partial
+from types import SimpleNamespace
+
+import aiohttp
+import grpc
+
+import api.client.client
+import ca.client
+import cli.swarm.deploy.compose
+import cli.swarm.deploy.lock
+import daemon.swarm.addresses
+import daemon.swarm.node
+import worker.volumes.programs
+import worker.volumes.rsync
+from api.errors import Unavailable
+from api.rpc import wakeups
+from api.types.usage import NodeUsage
+from base import diskerrors, offload, taskhealth
+from base.clock import NS
+from tests.simulation.system import client, programs, rpc
+from tests.simulation.system.loop import EPOCH_S, Thread, current_process
+from tests.simulation.system.network import Stream
+from worker.engine.files import pathcalls
+from worker.engine.registry.pull import Puller
+from worker.volumes import filesystems, indexes
+from worker.volumes.local import LocalVolumes
+from worker.volumes.replica import Replica
+
+PRODUCT = ("api.", "base.", "ca.", "cli.", "daemon.", "manager.", "raft.", "worker.")
+
+
+def install(world):
+    _time(world.loop)
+    _randomness(world.seed)
+    _threads(world.loop)
+    _network(world)
+    _grpc(world.network)
+    _programs(world)
+
+
+def _replace_everywhere(original, replacement):
+    """Also where a module has imported it by name."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith(PRODUCT):
+            for attribute in [key for key, value in vars(module).items() if value is original]:
+                setattr(module, attribute, replacement)
+
+
+def _time(loop):
+    def time_ns():
+        return (EPOCH_S + current_process().computer.clock_error_s) * NS + round(loop.time() * 1e6 + 0.5) * 1000
+
+    def sleep(seconds):
+        done = loop.create_future()
+        loop.call_later(seconds, done.set_result, None)
+        Thread.wait(done)
+
+    time.time_ns, time.time, time.sleep = time_ns, lambda: time_ns() / NS, sleep
+    time.monotonic = time.perf_counter = loop.time
+    time.clock_gettime = lambda clock: loop.time()
+
+
+def _randomness(seed):
+    random.seed(seed)
+    os.urandom = random._urandom = random.Random(f"kernel {seed}").randbytes
+
+
+def _threads(loop):
+    async def run_in_pool(pool, function, *args, **kwargs):
+        # Calls of one pool keep their order, also if the disk has become faster meanwhile.
+        pool.due = max(getattr(pool, "due", 0.0), loop.time() + current_process().computer.disk_s)
+        return await loop.run_blocking(partial(function, *args, **kwargs), pool.due)
+
+    async def run_on_path(path, function, **options):
+        return await loop.run_blocking(function)
+
+    def note_process(health, *args, **kwargs):
+        make_health(health, *args, **kwargs)
+        health.process = current_process()
+
+    offload.Pool.run = run_in_pool
+    pathcalls.run = pathcalls.run_long = run_on_path
+    make_health, taskhealth.Health.__init__ = taskhealth.Health.__init__, note_process
+    signal.signal = lambda number, handler: signal.SIG_DFL
+    cli.swarm.deploy.lock.threading = SimpleNamespace(
+        Thread=lambda target, **options: Thread(loop, target), Event=client.Event
+    )
+
+
+def _network(world):
+    def socketpair():
+        return tuple(map(Stream, world.network.pair(current_process(), current_process())))
+
+    def host_stats(directory, http_proxy, unreachable, network, findings):
+        return lambda: NodeUsage(
+            disk_size=100 << 30, http_proxy=http_proxy(), unreachable=unreachable(), network=network()
+        )
+
+    def interfaces():
+        return daemon.swarm.addresses.Interfaces(eth0=current_process().computer.address)
+
+    async def no_registry(*args):
+        return False
+
+    socket.gethostname = lambda: current_process().computer.name
+    socket.socketpair = socketpair
+    world.loop.create_unix_connection = world.loop.create_connection
+    world.loop.connect_accepted_socket = lambda factory, sock: world.loop.create_connection(factory, sock=sock)
+    _replace_everywhere(daemon.swarm.addresses.interface_addresses, interfaces)
+    _replace_everywhere(daemon.swarm.addresses.address_towards, lambda peer: current_process().computer.address)
+    rpc.SimulatedPeerChannel.network = world.network
+    daemon.swarm.node.PeerChannel = rpc.SimulatedPeerChannel
+    daemon.swarm.node.HostStats = host_stats
+    api.client.client.transport_for = partial(client.Transport, world)
+    api.client.client._is_readable = lambda connection: connection.closed
+    Puller.exists = no_registry
+    aiohttp.ClientSession.request = lambda session, method, url, data, **options: world.receivers.post(url, data)
+
+
+def _grpc(network):
+    credentials = {}
+
+    def handshake(address):
+        host = network.nodes[address.partition(":")[0]]
+        if not (host.daemon_runs and network.passes(current_process().computer, host) and address in credentials):
+            raise Unavailable(f"{address} is unreachable")
+        return credentials[address]
+
+    wakeups.prepare = lambda: None
+    grpc.ssl_channel_credentials = lambda root_pem, key_pem, chain_pem: chain_pem
+    grpc.ssl_server_certificate_configuration = lambda pairs, root_certificates: SimpleNamespace(
+        chain_pem=pairs[0][1], authorities_pem=root_certificates
+    )
+    grpc.dynamic_ssl_server_credentials = rpc.Credentials
+    grpc.aio.secure_channel = lambda address, chain_pem, options: rpc.Channel(network, address, chain_pem)
+    grpc.aio.server = lambda options: rpc.Server(network, credentials)
+    ca.client.fetch_root = lambda address, digest: rpc.root_of(handshake(address), digest)
+    ca.client._accepts = lambda address, leaf, root_pem: rpc.accepts(handshake(address), leaf)
+
+
+def _programs(world):
+    async def unknown_changes(replica):
+        await asyncio.sleep(0)
+
+    worker.volumes.programs.require = lambda program: program
+    worker.volumes.programs.output = partial(programs.output, world.repository)
+    worker.volumes.rsync.send, worker.volumes.rsync.receive = programs.rsync_send, programs.rsync_receive
+    _replace_everywhere(indexes.Index, programs.Index)
+    _replace_everywhere(filesystems.has_reflinks, lambda directory: False)
+    _replace_everywhere(filesystems.available, lambda directory: float("inf"))
+    Replica._changed_since_flush = unknown_changes
+    LocalVolumes._guarded = lambda *args: contextlib.nullcontext()
+    diskerrors.refuses = lambda directory, size: ""
+    cli.swarm.deploy.compose.docker_program = lambda: "docker"
+    cli.swarm.deploy.compose.subprocess = client.compose_program(world)
+    sys.stdout = sys.stderr = client.Terminal()

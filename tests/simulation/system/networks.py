@@ -1,0 +1,79 @@
+"""A node's networks: it keeps what the managers send, and touches no kernel."""
+
+from __future__ import annotations
+
+import base64
+
+from api.errors import NotFound
+from api.types.usage import NetworkUsage, ProxyUsage
+from api.types.wireguard import WireGuardReport
+
+
+class Networks:
+    in_swarm = True
+
+    def __init__(self, host, observer):
+        self._host, self._observer = host, observer
+        self.overlays, self.services = {}, {}
+        self.wireguard_plan = None
+        self.refresh_description = None
+
+    async def apply(self, change):
+        if change.complete:
+            self.overlays, self.services = {}, {}
+        for network_id in change.remove:
+            self.overlays.pop(network_id, None)
+        self.overlays |= {overlay.id: overlay for overlay in change.update}
+        self.services |= {service.key: service for service in change.update_services}
+        self.services = {
+            key: service
+            for key, service in self.services.items()
+            if key not in change.remove_services and service.network_id in self.overlays
+        }
+        if change.complete or change.wireguard is not None:
+            before, self.wireguard_plan = self.wireguard_report(), change.wireguard
+            if self.wireguard_report() != before:
+                self.refresh_description()
+        self._observer.routes_changed(self._host)
+        return True
+
+    def wireguard_report(self):
+        if self.wireguard_plan is None or not self.wireguard_plan.phase:
+            return WireGuardReport()
+        key = base64.b64encode(self._host.address.encode().ljust(32)).decode()
+        return WireGuardReport(public_key=key, applied=self.wireguard_plan.version)
+
+    def routed(self):
+        """The services that this node's HTTP proxy serves."""
+        return [service for service in self.services.values() if service.http is not None]
+
+    def http_proxy_usage(self):
+        return ProxyUsage() if self.routed() else None
+
+    def unreachable_nodes(self):
+        """What the probes between nodes find."""
+        network = self._host.network
+        backends = {task.node for service in self.services.values() for task in service.tasks}
+        others = (network.nodes.get(address) for address in sorted(backends))
+        return [other.address for other in others if other is not None and not network.passes(self._host, other)]
+
+    def network_usage(self):
+        return NetworkUsage()
+
+    async def require_encryption(self, network_ids):
+        """The workload has no encrypted network."""
+
+    async def made_for_swarm(self):
+        return []
+
+    async def unmake(self, network_id):
+        """The node has made no network of its own."""
+
+    async def forget_swarm(self):
+        self.overlays, self.services = {}, {}
+
+    def list(self, filters):
+        return []
+
+    def inspect(self, ref):
+        raise NotFound(f"network {ref} not found")

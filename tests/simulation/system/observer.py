@@ -1,0 +1,121 @@
+"""The checkers that watch all the time. They see what a user could see: containers, disks, routes and messages.
+
+docs/guarantees.md has the guarantees. Those about a command's result are in `user.py`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from dataclasses import dataclass
+
+from tests.simulation.system.containers import ROWS
+
+
+class Violation(Exception):
+    def __init__(self, guarantee, text):
+        super().__init__(f"{guarantee}: {text}")
+        self.guarantee = guarantee
+
+
+@dataclass
+class Dataset:
+    last_row: str = ""
+    may_be_stale: bool = False
+    """The user has asked for an older copy, by a failover or a restore."""
+
+
+class Observer(logging.Handler):
+    def __init__(self, world):
+        super().__init__(logging.ERROR)
+        self._world = world
+        self.violation = world.loop.create_future()
+        self.checked = lambda guarantee: True
+        self.datasets = {}
+        self.changed_s = self.commanded_s = 0.0
+        """When a service's container last started or ended, and when the last command ended."""
+        self.job_succeeded_s = {}
+        """By service."""
+        self._rows = itertools.count(1)
+
+    def require(self, condition, guarantee, text):
+        """Ends the run at the first violation. It may be found in the middle of the product's code, so it is not
+        raised there."""
+        if not condition and self.checked(guarantee) and not self.violation.done():
+            self.violation.set_result(Violation(guarantee, text))
+
+    def emit(self, record):
+        """A traceback in any log is a fault of the product."""
+        self.require(not record.exc_info, "no internal error", self.format(record))
+
+    # --- containers -------------------------------------------------------------------------------------------------
+
+    def started(self, container):
+        logging.getLogger(__name__).info("started: %s %s", container, container.data_volume)
+        if container.role != "job":
+            self.changed_s = self._world.now_s
+        if container.role == "db":
+            self._check_one_writer(container)
+            self._check_data_stays(container)
+
+    def exited(self, container):
+        logging.getLogger(__name__).info("exited with %d: %s", container.exit_code, container)
+        if container.role != "job":
+            self.changed_s = self._world.now_s
+        elif container.exit_code == 0:
+            self.job_succeeded_s[container.service] = self._world.now_s
+
+    def next_row(self, container):
+        """Clients use the first replica. They leave one that a successor has replaced."""
+        name = container.env["DATASET"]
+        row = f"{name} {next(self._rows)}"
+        dataset = self.datasets.setdefault(name, Dataset())
+        if container.slot == "1" and (not container.stopping or dataset.last_row in self._rows_of(container)):
+            dataset.last_row = row
+        return row
+
+    def _check_one_writer(self, container):
+        """No Compose file of the workload lets a database share its volume."""
+        for other in container.host.containers.running():
+            shares = other is not container and other.role == "db" and other.data_volume == container.data_volume
+            text = f"{container} starts on volume {container.data_volume} while {other} still writes to it"
+            self.require(not shares, "one writer", text)
+
+    def _check_data_stays(self, container):
+        name = container.env["DATASET"]
+        dataset, rows = self.datasets.get(name), self._rows_of(container)
+        if dataset is None or container.slot != "1" or dataset.last_row in rows:
+            return
+        if dataset.may_be_stale and rows:
+            return
+        for host in self._world.hosts.values():
+            for path in sorted(host.volume_path("*").parents[1].glob(f"*/_data/{ROWS}")):
+                text = (
+                    f"{container} starts on {'outdated' if rows else 'empty'} volume {container.data_volume}, "
+                    f"while {path.parents[1].name} on {host.name} has its last row"
+                )
+                self.require(dataset.last_row not in path.read_text().splitlines(), "data stays", text)
+
+    def _rows_of(self, container):
+        path = container.host.volume_path(container.data_volume) / ROWS
+        return path.read_text().splitlines() if container.data_volume and path.exists() else []
+
+    # --- routes -----------------------------------------------------------------------------------------------------
+
+    def routes_changed(self, host):
+        """A program with an admin page gets requests for it only through a route that controls access."""
+        with_admin = {found.name: found for found in self._world.containers() if found.env.get("ADMIN")}
+        for service in host.networks.routed():
+            route = route_for(service, "/admin/")
+            if route is not None and not (route.policy and route.policy.controls_access):
+                for task in service.tasks:
+                    text = f"{host.name} serves /admin of {with_admin.get(task.name)} without a password"
+                    self.require(not (task.serving and task.name in with_admin), "protection holds", text)
+
+
+def route_for(service, path):
+    """The one with the longest matching prefix."""
+    matching = [
+        (len(prefix), route) for route in service.http.served for prefix in route.paths if path.startswith(prefix)
+    ]
+    return max(matching, key=lambda pair: pair[0], default=(0, None))[1]

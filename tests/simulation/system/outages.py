@@ -1,0 +1,94 @@
+"""An outside monitor. It decides when a site, node, schedule or backup is down, and looks at what receivers got."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from dataclasses import dataclass
+
+from tests.simulation.system.project import PERIOD_S, SITE
+from tests.simulation.system.world import MANAGERS
+
+GUARANTEE = "outages are sent"
+LOOK_S = 2.0
+SENT_WITHIN_S = 120.0
+DRAIN_S = 600.0
+"""A site that waits for a drained node is planned maintenance for this long."""
+RUN_S = 15.0
+"""For a run of the job, or a backup, after its scheduled time."""
+
+
+@dataclass
+class Outage:
+    began_s: float
+    words: str
+    """A pattern that a message about it contains."""
+
+
+class Monitor:
+    def __init__(self, world, user):
+        self._world, self._user = world, user
+        self._outages = {}
+        self._expected_since = {}
+        self._last_snapshot = {}
+        self._seen_snapshots = 0
+        self._works_since = {receiver.name: 0.0 for receiver in world.receivers.all}
+        self._site_has_served = False
+
+    async def run(self):
+        while True:
+            await asyncio.sleep(LOOK_S)
+            now_s, down = self._world.now_s, self._what_is_down()
+            self._outages = {name: self._outages.get(name) or Outage(now_s, words) for name, words in down.items()}
+            can_send = any(self._world.hosts[name].daemon_runs for name in MANAGERS)
+            for receiver in self._world.receivers.all:
+                if receiver.down or not can_send:
+                    self._works_since[receiver.name] = now_s
+                for name, outage in self._outages.items():
+                    self._check(receiver, name, outage)
+
+    def _what_is_down(self):
+        world = self._world
+        down = {f"node {host.name}": rf"\b{host.name}\b" for host in world.hosts.values() if not host.powered}
+        if any(container.role == "web" and container.serving for container in world.containers()):
+            self._site_has_served = True
+        elif self._site_has_served:
+            down["the site"] = re.escape(SITE)
+        # Without a quorum nothing is scheduled. That is an outage of its own, which the nodes' names tell.
+        in_force = self._user.deployed.services if self._user.deployed and world.leader() else ()
+        for snapshot in world.repository.snapshots[self._seen_snapshots :]:
+            self._last_snapshot[snapshot.hostname.rpartition(".")[0]] = world.now_s
+        self._seen_snapshots = len(world.repository.snapshots)
+        succeeded = {}
+        for service in in_force:
+            if service.role == "job":
+                succeeded[f"the schedule of {service.full_name}"] = world.observer.job_succeeded_s.get(
+                    service.full_name
+                )
+            if service.backed_up:
+                succeeded[f"the backup of {service.full_name}"] = self._last_snapshot.get(service.full_name)
+        self._expected_since = {name: self._expected_since.get(name, world.now_s) for name in succeeded}
+        for name, last_s in succeeded.items():
+            # The first scheduled time comes up to a period after the deployment.
+            if world.now_s - max(last_s or 0, self._expected_since[name] + PERIOD_S) > 2 * PERIOD_S + RUN_S:
+                down[name] = re.escape(name.rpartition(" ")[2])
+        return down
+
+    def _check(self, receiver, name, outage):
+        allowed_s = SENT_WITHIN_S + (DRAIN_S if self._user.drained and not name.startswith("node") else 0)
+        waited_s = self._world.now_s - max(outage.began_s, self._works_since[receiver.name])
+        if waited_s > allowed_s:
+            last = receiver.messages[-1].text.partition("\n")[0] if receiver.messages else "nothing"
+            text = f"{name} has been down for {waited_s:.0f} s, and the last message to {receiver.name} was: {last}"
+            self._world.observer.require(self._knows(receiver, outage), GUARANTEE, text)
+
+    def _knows(self, receiver, outage):
+        """A chat may get only the titles, so there any message counts that came with or after the webhook's."""
+        about = [message for message in self._world.receivers.hook.messages if re.search(outage.words, message.text)]
+        during = [message for message in about if message.time_s >= outage.began_s and not message.is_resolution]
+        still_open = [message for message in about[-1:] if not message.is_resolution]
+        told = during or still_open
+        if receiver.type == "webhook":
+            return bool(told)
+        since_s = min(outage.began_s, told[0].time_s - LOOK_S) if told else 0.0
+        return any(message.time_s >= since_s and not message.is_resolution for message in receiver.messages)

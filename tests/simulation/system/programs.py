@@ -1,0 +1,125 @@
+"""The outside programs that copy volumes: rsync, the checksum helper, du, sync and restic."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import secrets
+import shutil
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from worker.volumes.indexes import Summary
+
+COPY_S = 0.3
+RESTIC_S = 1.0
+
+
+def files_in(directory):
+    return {
+        str(path.relative_to(directory)): path.read_text() for path in sorted(directory.rglob("*")) if path.is_file()
+    }
+
+
+def write_files(directory, files):
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+
+
+async def rsync_send(stream, directory):
+    files = files_in(directory)
+    await asyncio.sleep(COPY_S)
+    await stream.write(json.dumps(files).encode())
+
+
+async def rsync_receive(stream, directory, options, *, live, counted):
+    data = await stream.read()
+    shutil.rmtree(directory)
+    write_files(directory, json.loads(data))
+    counted(len(data))
+
+
+class Index:
+    """The simulated rsync copies everything, so the two sides exchange no checksums."""
+
+    def __init__(self, tree, scratch):
+        self._tree = tree
+
+    async def serve(self, stream, **options):
+        pass
+
+    async def prepare(self, stream, received, original):
+        pass
+
+    async def check(self, progress, *, compare=False, reread=False):
+        files = files_in(self._tree)
+        digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()
+        return Summary(len(files), sum(map(len, files.values())), digest, [], [], [])
+
+
+@dataclass
+class Snapshot:
+    id: str
+    time: str
+    hostname: str
+    paths: list
+    tags: list
+    files: dict
+
+
+@dataclass
+class Repository:
+    """One restic repository on a server outside the swarm."""
+
+    reachable: bool = True
+    id: str = ""
+    snapshots: list = field(default_factory=list)
+
+    async def run(self, words, directory):
+        await asyncio.sleep(RESTIC_S)
+        command, *arguments = [word for word in words if not word.startswith("-")]
+        options = dict(word[2:].split("=", 1) for word in words if word.startswith("--") and "=" in word)
+        if not self.reachable or not (self.id or command == "init"):
+            reason = "The specified key does not exist." if self.reachable else "dial tcp: connect: connection refused"
+            text = (
+                f"Fatal: unable to open config file: Stat: {reason}\nIs there a repository at the following location?"
+            )
+            return 1, b"", text
+        match command:
+            case "init":
+                self.id = secrets.token_hex(32)
+            case "cat":
+                return _printed({"id": self.id})
+            case "backup":
+                return self._back_up(directory, arguments, options)
+            case "snapshots":
+                return _printed([vars(snapshot) for snapshot in self.snapshots])
+            case "restore":
+                snapshot = next(found for found in self.snapshots if found.id.startswith(arguments[0]))
+                for name in (word.removeprefix("--include=/") for word in words if word.startswith("--include=")):
+                    write_files(directory / name, snapshot.files[name])
+        return 0, b"", ""
+
+    def _back_up(self, directory, names, options):
+        files = {name: files_in(directory / name) for name in names}
+        time, tags = options["time"].replace(" ", "T") + "Z", options["tag"].split(",")
+        self.snapshots.append(Snapshot(secrets.token_hex(32), time, options["host"], names, tags, files))
+        return _printed({"snapshot_id": self.snapshots[-1].id, "total_files_processed": sum(map(len, files.values()))})
+
+
+def _printed(value):
+    return 0, json.dumps(value).encode(), ""
+
+
+async def output(repository, argv, environment=None, cwd="/"):
+    match argv[0]:
+        case "restic":
+            return await repository.run(argv[1:], Path(cwd))
+        case "du":
+            return 0, b"4096\t.", ""
+        case "sync":
+            return 0, b"", ""
+    raise AssertionError(f"the simulation has no program {argv[0]}")

@@ -1,0 +1,165 @@
+"""The user's Compose project. Its files also work on a lab, with the same behavior as in `containers.py`."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from dataclasses import dataclass, replace
+
+from tests.simulation.system.containers import DATA_PATH, JOB_S, ROWS, STOP_S
+
+STACK = "shop"
+SITE = "shop.example.com"
+BACKUP_SECRET = "backup"
+REPOSITORY = "s3:s3.example.com/backups"
+PERIOD_S = 60
+"""Of the job and of backups."""
+ANONYMOUS = "(anonymous)"
+
+DOCKERFILE = """\
+FROM busybox
+ARG BUILD
+ARG BROKEN
+ENV BUILD=$BUILD BROKEN=$BROKEN
+COPY program /program
+CMD ["sh", "/program"]
+"""
+PROGRAM = f"""\
+[ -z "$BROKEN" ] || {{ sleep 0.5; exit 1; }}
+row() {{ [ "$ROLE" != db ] || echo "$DATASET $(date +%s) $(hostname)" >>{DATA_PATH}/{ROWS}; }}
+case "$ROLE" in
+    job) sleep {JOB_S:g}; [ -n "$HANG" ] || exit 0 ;;
+    web) httpd -h /tmp ;;
+esac
+row
+trap '[ "$ROLE" != db ] || sleep {STOP_S["db"]:g}; row; exit 143' TERM
+sleep 100000 &
+wait
+"""
+
+
+@dataclass(frozen=True)
+class Service:
+    name: str
+    role: str
+    """`web`, `worker`, `db` or `job`."""
+    build: int = 1
+    broken: bool = False
+    setting: int = 0
+    """A variable."""
+    note: int = 0
+    """A label of the service, which its containers do not see."""
+    replicas: int | None = None
+    volume: str = ""
+    dataset: str = ""
+    """Identifies a database's rows, whatever its service and its volume are called."""
+    moves: bool = False
+    backed_up: bool = False
+    has_secret: bool = False
+    has_admin: bool = False
+    """The program serves /admin, and the route asks for a password there."""
+    canary: bool = False
+    hangs: bool = False
+    overlap: str = ""
+
+    @property
+    def full_name(self):
+        return f"{STACK}_{self.name}"
+
+    def build_arguments(self):
+        return {"BUILD": str(self.build), "BROKEN": "1" if self.broken else ""}
+
+    def variables(self):
+        values = {"ROLE": self.role, "SETTING": self.setting, "DATASET": self.dataset}
+        values |= {"ADMIN": int(self.has_admin), "HANG": int(self.hangs)}
+        return {name: str(value) for name, value in values.items() if value}
+
+    def labels(self):
+        labels = {"note": str(self.note)}
+        if self.role == "web":
+            labels |= {"shoal.http.host": SITE, "shoal.http.port": "80", "shoal.http.tls": "off"}
+        if self.has_admin:
+            labels["shoal.http.route.admin.path"] = "/admin"
+            labels["shoal.http.route.admin.basic-auth"] = f"secret:{STACK}_admins"
+        if self.canary:
+            labels["shoal.canary"] = "1"
+        if self.role == "job":
+            labels["shoal.schedule"] = "* * * * *"
+        if self.overlap:
+            labels["shoal.schedule.overlap"] = self.overlap
+        if self.moves:
+            labels |= {"shoal.volumes": "move", "shoal.volumes.standby": "1m"}
+        if self.backed_up:
+            labels["shoal.backup"] = "* * * * *"
+            labels |= {"shoal.backup.repository": REPOSITORY, "shoal.backup.secret": BACKUP_SECRET}
+        return labels
+
+    def compose_entry(self, directory):
+        deploy = {"labels": self.labels()}
+        entry = {
+            "build": {"context": str(directory), "args": self.build_arguments()},
+            "environment": self.variables(),
+            "networks": {"default": None},
+            "deploy": deploy,
+        }
+        if self.replicas is not None:
+            deploy["replicas"] = self.replicas
+        if self.role == "job":
+            deploy["mode"] = "replicated-job"
+        if self.role == "web":
+            entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": "1s"}
+        if self.volume:
+            source = {} if self.volume == ANONYMOUS else {"source": self.volume}
+            entry["volumes"] = [{"type": "volume", **source, "target": DATA_PATH, "volume": {}}]
+        secrets = [name for name, used in (("token", self.has_secret), ("admins", self.has_admin)) if used]
+        if secrets:
+            entry["secrets"] = [{"source": name, "target": f"/run/secrets/{name}"} for name in secrets]
+        return entry
+
+
+@dataclass(frozen=True)
+class Project:
+    services: tuple[Service, ...] = ()
+    token: int = 1
+    """The content of a secret."""
+    password: int = 1
+    """For /admin."""
+    name: str = STACK
+
+    @property
+    def commit(self):
+        return hashlib.sha256(repr(self).encode()).hexdigest()[:12]
+
+    def named(self, name):
+        return next(service for service in self.services if name in (service.name, service.full_name))
+
+    def with_role(self, *roles):
+        return [service for service in self.services if service.role in roles]
+
+    def with_changed(self, service, **changes):
+        changed = replace(service, **changes)
+        return replace(self, services=tuple(changed if other is service else other for other in self.services))
+
+    def users(self):
+        """The htpasswd file. Nobody logs in, so the hash only has to be well-formed."""
+        return f"admin:$2b$04${self.password:053}\n"
+
+    def compose_config(self, directory):
+        """As `docker compose config --format json` prints it, which is also a valid Compose file."""
+        volumes = sorted({service.volume for service in self.services} - {"", ANONYMOUS})
+        return {
+            "name": STACK,
+            "services": {service.name: service.compose_entry(directory) for service in self.services},
+            "networks": {"default": {"name": f"{STACK}_default"}},
+            "volumes": {name: {"name": f"{STACK}_{name}"} for name in volumes},
+            "secrets": {
+                name: {"name": f"{STACK}_{name}", "file": f"{directory}/{name}"} for name in ("token", "admins")
+            },
+        }
+
+    def write(self, directory):
+        directory.mkdir(parents=True, exist_ok=True)
+        files = {"Dockerfile": DOCKERFILE, "program": PROGRAM, "token": f"token {self.token}\n", "admins": self.users()}
+        files["compose.yaml"] = json.dumps(self.compose_config("."), indent=1)
+        for name, text in files.items():
+            (directory / name).write_text(text)

@@ -1,0 +1,340 @@
+"""What the user does. Each step makes its choices with a random generator of its own, so others can be left out."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+from tests.simulation.system import accidents
+from tests.simulation.system.project import ANONYMOUS, STACK, Project, Service
+from tests.simulation.system.world import WORKERS
+
+PLAIN_IMAGE = "plain:1"
+STEPS = {}
+"""By name: the function, and its weight in the runs that use it."""
+
+
+def step(weight):
+    def register(function):
+        STEPS[function.__name__] = function, weight
+        return function
+
+    return register
+
+
+def first_project(rng):
+    uploads = rng.choice(["", "", "uploads"])
+    services = [Service("web", "web", replicas=rng.choice([None, 2, 3, 5]), volume=uploads)]
+    if rng.random() < 0.4:
+        services.append(Service("worker", "worker", replicas=rng.choice([None, 4]), volume=uploads, has_secret=True))
+    if rng.random() < 0.8:
+        services.append(_database(rng, "db"))
+    if rng.random() < 0.3:
+        services.append(Service("tick", "job", overlap=rng.choice(["", "replace"])))
+    return Project(tuple(services))
+
+
+def _database(rng, name):
+    if rng.random() < 0.2:
+        return Service(name, "db", volume=ANONYMOUS, dataset=name)
+    moves, backed_up = rng.random() < 0.6, rng.random() < 0.5
+    return Service(name, "db", volume=f"{name}data", dataset=name, moves=moves, backed_up=backed_up)
+
+
+def _pick(user, rng, *roles):
+    """A service of the file; None if it has no such service."""
+    return rng.choice(user.world.project.with_role(*roles) or [None])
+
+
+def _manager(user, rng):
+    return rng.choice(user.world.working_managers() or [None])
+
+
+# --- edits of the Compose file ----------------------------------------------------------------------------------------
+
+
+async def _edit(user, rng, service, **changes):
+    """Most edits are deployed at once."""
+    if service is not None:
+        user.world.project = user.world.project.with_changed(service, **changes)
+        user.world.note(f"# edit {service.name}: {', '.join(f'{name}={value}' for name, value in changes.items())}")
+        await _usually_deploy(user, rng)
+
+
+async def _usually_deploy(user, rng):
+    if rng.random() < 0.85:
+        await deploy(user, rng)
+
+
+@step(4)
+async def new_build(user, rng):
+    await _edit(user, rng, _pick(user, rng, "web", "worker", "db"), build=rng.randrange(2, 1000), broken=False)
+
+
+@step(2)
+async def bad_build(user, rng):
+    user.had_trouble = True
+    await _edit(user, rng, _pick(user, rng, "web", "worker", "db", "job"), build=rng.randrange(2, 1000), broken=True)
+
+
+@step(3)
+async def change_variable(user, rng):
+    await _edit(user, rng, _pick(user, rng, "web", "worker", "db"), setting=rng.randrange(1, 1000))
+
+
+@step(2)
+async def change_label(user, rng):
+    await _edit(user, rng, _pick(user, rng, "web", "worker", "db", "job"), note=rng.randrange(1, 1000))
+
+
+@step(2)
+async def change_replicas(user, rng):
+    await _edit(user, rng, _pick(user, rng, "web", "worker"), replicas=rng.choice([None, 1, 2, 4, 5, 7]))
+
+
+@step(3)
+async def rename_service(user, rng):
+    if service := _pick(user, rng, "db", "db", "web", "worker"):
+        await _edit(user, rng, service, name=f"{service.role}{rng.randrange(1000)}")
+
+
+@step(1)
+async def rename_volume(user, rng):
+    service = _pick(user, rng, "db")
+    if service is not None and service.volume != ANONYMOUS:
+        await _edit(user, rng, service, volume=f"data{rng.randrange(1000)}")
+
+
+@step(2)
+async def change_protection_of_data(user, rng):
+    service = _pick(user, rng, "db")
+    if service is not None and service.volume != ANONYMOUS:
+        await _edit(user, rng, service, moves=rng.random() < 0.6, backed_up=rng.random() < 0.5)
+
+
+@step(3)
+async def toggle_admin_page(user, rng):
+    service = _pick(user, rng, "web")
+    await _edit(user, rng, service, has_admin=not service.has_admin)
+
+
+@step(1)
+async def toggle_canary(user, rng):
+    service = _pick(user, rng, "web")
+    await _edit(user, rng, service, canary=not service.canary)
+
+
+@step(1)
+async def toggle_hanging_job(user, rng):
+    if service := _pick(user, rng, "job"):
+        user.had_trouble = True
+        await _edit(user, rng, service, hangs=not service.hangs)
+
+
+@step(2)
+async def change_secret(user, rng):
+    name = rng.choice(["token", "password"])
+    user.world.project = replace(user.world.project, **{name: rng.randrange(2, 1000)})
+    user.world.note(f"# edit the {name}")
+    await _usually_deploy(user, rng)
+
+
+@step(2)
+async def add_or_remove_service(user, rng):
+    """A removed service may come back, as after a `git revert`."""
+    project, service = user.world.project, _pick(user, rng, "worker", "db", "job")
+    if service is not None and rng.random() < 0.5:
+        services, text = tuple(other for other in project.services if other is not service), "remove"
+        user.removed.append(service)
+    else:
+        service = user.removed.pop() if user.removed else _database(rng, f"db{rng.randrange(1000)}")
+        services, text = (*project.services, service), "add"
+    user.world.project = replace(project, services=services)
+    user.world.note(f"# edit the file: {text} {service.name}")
+    await _usually_deploy(user, rng)
+
+
+# --- commands ---------------------------------------------------------------------------------------------------------
+
+
+@step(3)
+async def deploy(user, rng):
+    options = [option for option, share in (("--prune", 0.7), ("--atomic", 0.15)) if rng.random() < share]
+    await user.deploy(*options, host=_manager(user, rng), accident=accidents.draw(user, rng))
+
+
+@step(4)
+async def rollback(user, rng):
+    await user.rollback(host=_manager(user, rng), accident=accidents.draw(user, rng))
+
+
+@step(1)
+async def promote(user, rng):
+    await user.world.shoal("promote", _pick(user, rng, "web").full_name)
+
+
+@step(4)
+async def docker_scale(user, rng):
+    service = _pick(user, rng, "web", "worker", "db")
+    count = rng.choice([1, 2]) if service.role == "db" else rng.randint(1, 8)
+    async with user.without_side_effects("docker service scale", resized=service.full_name), user.spreading():
+        user.scaled = True
+        user.had_trouble |= service.role == "db"
+        await user.world.docker(
+            "service", "scale", "--detach", f"{service.full_name}={count}", host=_manager(user, rng)
+        )
+        await user.world.until_quiet()
+
+
+@step(2)
+async def docker_label(user, rng):
+    name = _pick(user, rng, "web", "worker", "db").full_name
+    async with user.without_side_effects("a new label"):
+        label = f"team={rng.randrange(1000)}"
+        await user.world.docker("service", "update", "--detach", "--label-add", label, name, host=_manager(user, rng))
+
+
+@step(2)
+async def docker_restart(user, rng):
+    name = _pick(user, rng, "web", "worker", "db").full_name
+    async with user.without_side_effects("docker service update --force", replaced=name), user.spreading():
+        await user.world.docker("service", "update", "--detach", "--force", name, host=_manager(user, rng))
+        await user.world.until_quiet()
+
+
+@step(2)
+async def docker_stack_deploy(user, rng):
+    world, before = user.world, user.plain_service
+    if not user.is_calm():
+        return
+    service = before or Service("api", "worker", replicas=2)
+    if before is None:
+        await world.build(world.default_manager(), service, PLAIN_IMAGE)
+    change = rng.choice([{}, {"note": rng.randrange(1000)}, {"replicas": rng.randint(1, 7)}, {"setting": rng.random()}])
+    service = user.plain_service = replace(service, **change)
+    deploy = {"replicas": service.replicas, "labels": service.labels()}
+    config = {"services": {"api": {"image": PLAIN_IMAGE, "environment": service.variables(), "deploy": deploy}}}
+    replaced = "plain_api" if "setting" in change else ""
+    async with (
+        user.without_side_effects("docker stack deploy", replaced=replaced, resized="plain_api"),
+        user.spreading(),
+    ):
+        await world.docker("stack", "deploy", "--detach", "--compose-file", "-", "plain", stdin=json.dumps(config))
+        await world.until_quiet()
+
+
+@step(1)
+async def docker_rollback(user, rng):
+    user.deployed, user.had_trouble = None, True
+    await user.world.docker("service", "rollback", "--detach", _pick(user, rng, "web", "worker").full_name)
+
+
+@step(1)
+async def docker_remove(user, rng):
+    if service := _pick(user, rng, "worker", "db"):
+        user.deployed = None
+        await user.world.docker("service", "rm", service.full_name)
+        await _usually_deploy(user, rng)
+
+
+@step(1)
+async def prune(user, rng):
+    kind = rng.choice(["volume", "image"])
+    async with user.without_side_effects(f"docker {kind} prune"):
+        for host in list(user.world.hosts.values()):
+            await user.world.docker(kind, "prune", "--all", "--force", host=host)
+
+
+@step(2)
+async def toggle_drain(user, rng):
+    """At most one node at a time, and mostly one that has a database."""
+    databases = [container.host.name for container in user.world.containers() if container.role == "db"]
+    name = user.drained or rng.choice([*databases, rng.choice(sorted(user.world.hosts))])
+    availability = "active" if user.drained else "drain"
+    if (await user.world.docker("node", "update", "--availability", availability, name)).status == 0:
+        user.drained = None if user.drained else name
+    user.disturb()
+
+
+@step(2)
+async def move_volume(user, rng):
+    service = _pick(user, rng, "db")
+    if service is not None and user.is_calm():
+        command = await user.world.shoal("volume", "move", service.full_name, host=_manager(user, rng))
+        user.check_runs(command, service, r" to (\w+)")
+
+
+@step(3)
+async def failover(user, rng):
+    """Of a database whose host has failed, or else for practice."""
+    service = _pick(user, rng, "db")
+    if service is not None and service.moves:
+        user.accept_older_data(service)
+        user.had_trouble = True
+        force = ["--force"] if user.world.containers(service.full_name) else []
+        command = await user.world.shoal("volume", "failover", service.full_name, *force)
+        user.check_runs(command, service, r" on (\w+)\. ")
+
+
+@step(2)
+async def back_up(user, rng):
+    service = _pick(user, rng, "db")
+    if service is not None and service.backed_up:
+        await user.back_up(service)
+
+
+@step(1)
+async def restore(user, rng):
+    service = _pick(user, rng, "db")
+    if service is not None and service.backed_up:
+        user.accept_older_data(service)
+        user.had_trouble = True
+        command = await user.world.shoal("volume", "restore", service.full_name, "--replace")
+        user.check_runs(command, service, r" on (\w+) as ")
+
+
+@step(1)
+async def add_worker(user, rng):
+    name = f"w{len(WORKERS) + 1}"
+    if name not in user.world.hosts and user.is_calm():
+        user.world.note(f"lab add {name}")
+        await user.world.add_host(name)
+
+
+@step(1)
+async def replace_worker(user, rng):
+    """Its disk is lost, and a new host gets its name."""
+    world, name = user.world, rng.choice(WORKERS)
+    if user.is_calm() and user.drained != name:
+        user.lost_a_disk = True
+        world.note(f"lab power-off {name}")
+        world.hosts[name].power_off()
+        user.disturb()
+        await world.sleep(rng.choice([5, 40]))
+        await world.docker("node", "rm", "--force", name)
+        world.note(f"lab replace {name}")
+        await world.add_host(name)
+        user.disturb()
+
+
+@step(1)
+async def wireguard(user, rng):
+    if user.is_calm():
+        await user.world.shoal("wireguard", rng.choice(["on", "on", "off"]))
+
+
+@step(3)
+async def wait(user, rng):
+    await user.world.sleep(rng.choice([5, 20, 50, 70, 140]))
+
+
+async def set_up(user, rng):
+    """What the owner of a new swarm does first."""
+    world = user.world
+    for receiver in world.receivers.all:
+        await world.shoal("alerts", "add", receiver.name, receiver.url, f"--type={receiver.type}")
+    await world.docker("secret", "create", "backup", "-", stdin="RESTIC_PASSWORD=password")
+    world.project = first_project(rng)
+    await world.docker("secret", "create", f"{STACK}_admins", "-", stdin=world.project.users())
+    command = await user.deploy()
+    user.require(command.status == 0, "convergence", f"the first deployment has failed:\n{command.output}")

@@ -1,0 +1,201 @@
+"""The user's commands, with the checkers of their results: success is true, no side effects, old until new, spread."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import Counter
+
+from tests.simulation.system.observer import Dataset, route_for
+from tests.simulation.system.project import STACK
+
+TIMEOUT = "--timeout=90"
+CALM_S = 45.0
+"""After the last fault, the managers have noticed its end within this time."""
+
+
+class User:
+    def __init__(self, world):
+        self.world = world
+        self.deployed = None
+        """The project that the last command has reported as deployed. None if that command failed."""
+        self.scaled = False
+        """Since that deployment."""
+        self.drained = None
+        self.faults = {}
+        """The open ones: by name, a coroutine function that ends it."""
+        self.disturbed_s = -CALM_S
+        self.had_trouble = False
+        """A fault, a bad build, or a failed command: something that may be worth a message."""
+        self.lost_a_disk = False
+        self.removed = []
+        """Services that were taken out of the file."""
+        self.plain_service = None
+        """Of a second stack, which `docker stack deploy` manages."""
+        self.accident_share = 0.0
+        self.second_client = None
+        self.replayable = True
+        self._projects = {}
+        """By commit."""
+
+    def require(self, condition, guarantee, text):
+        self.world.observer.require(condition, guarantee, text)
+
+    def disturb(self):
+        self.disturbed_s, self.had_trouble = self.world.now_s, True
+
+    def is_calm(self, tolerated=()):
+        return not self.faults.keys() - set(tolerated) and self.world.now_s - self.disturbed_s >= CALM_S
+
+    # --- deployments ------------------------------------------------------------------------------------------------
+
+    async def deploy(self, *options, host=None, accident=None):
+        project = self.world.project
+        self._projects[project.commit] = project
+        unchanged = self.deployed is not None and not self.scaled and _for_tasks(self.deployed) == _for_tasks(project)
+        async with contextlib.AsyncExitStack() as checks:
+            if unchanged and "--prune" not in options:
+                await checks.enter_async_context(self.without_side_effects("a deployment that changes no container"))
+            await checks.enter_async_context(self._keeping_databases(project))
+            await checks.enter_async_context(self.spreading())
+            was_calm, self.deployed = self.is_calm(), None
+            command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident)
+            self._check_deployed(command, project, was_calm)
+        return command
+
+    async def rollback(self, *, host=None, accident=None):
+        async with self.spreading():
+            was_calm, self.deployed = self.is_calm(), None
+            command = await self.world.shoal("rollback", STACK, TIMEOUT, host=host, accident=accident)
+            number = re.search(r"back to revision (\d+)", command.output)
+            history = await self.world.inspect(f"/swarm/stacks/{STACK}/revisions") if number else None
+            commits = [
+                found["Commit"] for found in (history or {}).get("Revisions", ()) if found["Number"] == int(number[1])
+            ]
+            self._check_deployed(command, self._projects.get(commits[0]) if commits else None, was_calm)
+        return command
+
+    def _check_deployed(self, command, project, was_calm):
+        self.had_trouble |= command.status != 0
+        if command.status != 0 or project is None:
+            return
+        self.deployed, self.scaled = project, False
+        if not (was_calm and self.is_calm()):
+            return  # a host may have failed just after the command has seen its tasks run
+        for service in project.with_role("web", "worker", "db"):
+            running = [found for found in self.world.containers(service.full_name) if not found.stopping]
+            planned = [found for found in running if is_as_planned(found, service)]
+            complete = bool(planned) and (service.canary or planned == running)
+            text = f"the command succeeded with build {service.build} and setting {service.setting} planned, but"
+            found = ", ".join(f"{other} with setting {other.env.get('SETTING', 0)}" for other in running) or "nothing"
+            self.require(complete, "success is true", f"{text} {service.full_name} runs {found}")
+            if service.has_admin:
+                self._check_password(project, service)
+
+    def _check_password(self, project, service):
+        for host in self.world.hosts.values():
+            for routed in host.networks.routed():
+                users = route_for(routed, "/admin/").users if routed.name == service.full_name else None
+                text = f"the command succeeded, but {host.name} accepts another password than that of the file"
+                self.require(users is None or users.lines.strip() == project.users().strip(), "success is true", text)
+
+    @contextlib.asynccontextmanager
+    async def _keeping_databases(self, project):
+        """A node without room for the new image keeps its database running."""
+        full = [host for host in self.world.hosts.values() if host.no_room_for_images]
+        healthy = self.deployed is not None and self.is_calm(tolerated=["full disk"]) and not self.drained
+        names = {service.full_name for service in project.with_role("db") if not service.broken}
+        before = [found for host in full for found in host.containers.running() if healthy and found.service in names]
+        yield
+        for container in before if self.is_calm(tolerated=["full disk"]) else ():
+            text = f"{container} was stopped for a successor whose image did not fit on the disk"
+            serves = any(found.service == container.service for found in self.world.containers())
+            self.require(serves, "old until new", text)
+
+    # --- checks around any command ----------------------------------------------------------------------------------
+
+    async def _is_steady(self):
+        waits_for_promotion = self.deployed is not None and any(service.canary for service in self.deployed.services)
+        if self.deployed is None or waits_for_promotion or not self.is_calm():
+            return False
+        return await self.world.until_quiet()
+
+    def _services(self):
+        return [container for container in self.world.containers() if container.role != "job"]
+
+    @contextlib.asynccontextmanager
+    async def without_side_effects(self, what, *, replaced="", resized=""):
+        """No container ends, and no other build starts. `replaced`, `resized`: the service that the command names."""
+        steady = await self._is_steady()
+        before = self._services()
+        yield
+        if not (steady and self.is_calm()):
+            return
+        await self.world.until_quiet()
+        after = self._services()
+        for container in before:
+            fewer = _count(after, container.service) < _count(before, container.service)
+            expected = container.service == replaced or (container.service == resized and fewer)
+            self.require(container.running or expected, "no side effects", f"{what} has stopped {container}")
+        builds = {(container.service, container.env["BUILD"]) for container in before}
+        for container in after:
+            known = (container.service, container.env["BUILD"]) in builds or not _count(before, container.service)
+            self.require(known, "no side effects", f"{what} has started another build: {container}")
+
+    @contextlib.asynccontextmanager
+    async def spreading(self):
+        """Replicas without data that were spread evenly stay so."""
+        was_calm, uneven = self.is_calm() and not self.drained, self._uneven()
+        was_quiet = self.world.now_s - self.world.observer.changed_s > 1
+        yield
+        if was_calm and was_quiet and self._uneven().keys() - uneven.keys() and await self._is_steady():
+            for name, counts in self._uneven().items():
+                self.require(name in uneven, "spread", f"{name} has these replicas on the nodes: {counts}")
+
+    def _uneven(self):
+        stateless = [container for container in self._services() if not container.mounts]
+        found = {}
+        for name in sorted({container.service for container in stateless}):
+            counts = Counter(dict.fromkeys(self.world.hosts, 0))
+            counts.update(container.host.name for container in stateless if container.service == name)
+            if max(counts.values()) - min(counts.values()) > 1:
+                found[name] = dict(counts)
+        return found
+
+    # --- volumes ----------------------------------------------------------------------------------------------------
+
+    def accept_older_data(self, service):
+        self.world.observer.datasets.setdefault(service.dataset, Dataset()).may_be_stale = True
+
+    def check_runs(self, command, service, node):
+        """After a move, a failover or a restore. `node`: a pattern that finds the node in the command's output."""
+        self.had_trouble |= command.status != 0
+        if command.status == 0 and not service.broken:
+            name = re.search(node, command.output)[1]
+            runs = any(found.host.name == name for found in self.world.containers(service.full_name))
+            host = self.world.hosts[name]
+            text = f"the command succeeded, but no task of {service.full_name} runs on {name}"
+            self.require(runs or not host.powered or self.deployed is None, "success is true", text)
+
+    async def back_up(self, service):
+        earlier = len(self.world.repository.snapshots)
+        command = await self.world.shoal("volume", "backup", service.full_name)
+        if command.status == 0:
+            made = {snapshot.id[:8] for snapshot in self.world.repository.snapshots[earlier:]}
+            printed = set(re.findall(r"made snapshot (\w*)", command.output))
+            text = f"the backup succeeded with snapshots {sorted(printed)}, and has made {sorted(made)}"
+            self.require(printed and printed <= made, "success is true", text)
+
+
+def is_as_planned(container, service):
+    wanted = service.variables() | service.build_arguments()
+    return all(container.env.get(name, "") == wanted.get(name, "") for name in ("BUILD", "SETTING", "ADMIN"))
+
+
+def _count(containers, service):
+    return sum(container.service == service for container in containers)
+
+
+def _for_tasks(project):
+    """What containers see of a project, or what decides where they run."""
+    return [vars(service) | {"note": 0} for service in project.services], project.token, project.password

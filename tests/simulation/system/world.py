@@ -1,0 +1,180 @@
+"""A swarm, its user, and the services outside it. Everything that the user does is written to the transcript."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import random
+import shlex
+from dataclasses import dataclass
+
+from api.errors import ShoalError
+from api.types.cluster import SwarmInit, SwarmJoin
+from api.types.swarm import RaftConfig, SwarmSpec
+from cli.main import main as shoal_main
+from tests.simulation.system import dockercli
+from tests.simulation.system.client import Command, register_build
+from tests.simulation.system.host import Host
+from tests.simulation.system.loop import Computer, Process, SystemLoop
+from tests.simulation.system.network import Network
+from tests.simulation.system.observer import Observer
+from tests.simulation.system.programs import Repository
+from tests.simulation.system.project import Project
+from tests.simulation.system.receivers import Receivers
+
+MANAGERS = ("m1", "m2", "m3")
+WORKERS = ("w1", "w2")
+QUIET_S = 12.0
+"""Longer than a restart's delay, and than an update's pause between two tasks."""
+QUIET_WAIT_S = 60.0
+RAFT = RaftConfig(heartbeat_tick=3, election_tick=6)
+"""An election takes 2 s instead of 1 s. An idle swarm then costs half the CPU time."""
+
+
+@dataclass
+class Entry:
+    """A line of the transcript."""
+
+    time_s: float
+    line: str
+    """A shell command, or a comment."""
+    project: Project | None = None
+    status: int | None = None
+    output: str = ""
+
+
+class World:
+    def __init__(self, seed, directory):
+        self.seed, self.directory = seed, directory
+        self.project_directory = directory / "project"
+        self.loop = SystemLoop()
+        self.network = Network(self.loop, random.Random(f"network {seed}"))
+        self.laptop = Computer("laptop", "192.0.2.200")
+        self.laptop.latency_s = 0.05
+        self.user = Process(self.laptop)
+        self.hosts = {}
+        self.repository, self.receivers = Repository(), Receivers()
+        self.project = Project()
+        self.images = {}
+        """The service of the Compose file that each image was built for, by the image's ID."""
+        self.transcript = []
+        self.observer = Observer(self)
+        self._commands_running = 0
+
+    @property
+    def now_s(self):
+        return self.loop.time()
+
+    def note(self, line):
+        self.transcript.append(Entry(self.now_s, line))
+        logging.getLogger(__name__).info("%s", line)
+        return self.transcript[-1]
+
+    # --- hosts ------------------------------------------------------------------------------------------------------
+
+    async def form_swarm(self):
+        first = await self._new_host(MANAGERS[0])
+        await first.daemon.spawn(first.swarm.init(SwarmInit(spec=SwarmSpec(raft=RAFT))))
+        for name in (*MANAGERS[1:], *WORKERS):
+            await self.add_host(name)
+
+    async def _new_host(self, name):
+        number = len(self.network.nodes) + 1
+        directory = self.directory / f"host{number}"
+        host = self.hosts[name] = Host(name, f"192.0.2.{number}", directory, self.network, self.observer)
+        await host.start_daemon()
+        return host
+
+    async def add_host(self, name):
+        manager = self.working_managers()[0]
+        tokens = manager.swarm.manager().store.view().cluster().join_tokens
+        request = SwarmJoin(
+            remote_addrs=[manager.address], join_token=tokens.manager if name in MANAGERS else tokens.worker
+        )
+        host = await self._new_host(name)
+        await host.daemon.spawn(host.swarm.join(request))
+
+    def working_managers(self):
+        managers = (self.hosts[name] for name in MANAGERS if name in self.hosts)
+        return [host for host in managers if host.daemon_runs and not host.cut_off]
+
+    def leader(self):
+        for host in self.working_managers():
+            try:
+                if host.swarm.manager().raft.status().is_leader:
+                    return host
+            except ShoalError:
+                continue
+        return None
+
+    def containers(self, service=None):
+        """The running ones, on all hosts."""
+        running = (container for host in self.hosts.values() for container in host.containers.running())
+        return [container for container in running if service in (None, container.service)]
+
+    async def sleep(self, seconds):
+        self.note(f"sleep {seconds:g}")
+        await asyncio.sleep(seconds)
+
+    async def until_quiet(self):
+        """Waits until no service's container has started or ended for a while. Returns False if that does not come."""
+        began_s = self.now_s
+        while self.now_s - max(self.observer.changed_s, self.observer.commanded_s) < QUIET_S:
+            if self.now_s - began_s > QUIET_WAIT_S:
+                break
+            await asyncio.sleep(1)
+        if self.now_s > began_s:
+            self.note(f"sleep {self.now_s - began_s:.0f}")
+        return self.now_s - began_s <= QUIET_WAIT_S
+
+    # --- commands ---------------------------------------------------------------------------------------------------
+
+    def default_manager(self):
+        return (self.working_managers() or [self.hosts[MANAGERS[0]]])[0]
+
+    async def shoal(self, *words, host=None, accident=None):
+        self.project.write(self.project_directory)
+        command = Command(host or self.default_manager(), self.project, accident)
+        target = f"--host=tcp://{command.host.address}:2375"
+        return await self._run(command, ["shoal", *words], lambda: _exit_status(shoal_main, [target, *words]))
+
+    async def docker(self, *words, host=None, stdin=""):
+        command = Command(host or self.default_manager())
+        return await self._run(command, ["docker", *words], lambda: dockercli.main(list(words), stdin), stdin)
+
+    async def build(self, host, service, name):
+        arguments = " ".join(f"--build-arg {key}={value}" for key, value in service.build_arguments().items())
+        self.note(f"on {host.name} docker build --tag {name} {arguments} .").project = self.project
+        self.images[await host.daemon.spawn(register_build(host, service, [name]))] = service
+
+    async def _run(self, command, words, main, stdin=""):
+        piped = f"printf %s {shlex.quote(stdin)} | " if stdin else ""
+        entry = self.note(f"{piped}on {command.host.name} {shlex.join(words)}")
+        entry.project = command.project
+        await command.run(self.laptop, main)
+        entry.status, entry.output = command.status, command.output
+        self.observer.commanded_s = self.now_s
+        logging.getLogger(__name__).info("exit status %s\n%s", command.status, command.output)
+        return command
+
+    async def inspect(self, path, **query):
+        """What the API says, for a user who asks what is deployed. None without a response."""
+        found = []
+
+        def read():
+            with dockercli.connect() as client:
+                found.append(json.loads(client.request("GET", path, **query)))
+
+        try:
+            await Command(self.default_manager()).run(self.laptop, read)
+        except ShoalError:
+            return None
+        return found[0]
+
+
+def _exit_status(main, words):
+    try:
+        return main(words)
+    except SystemExit as error:
+        raise AssertionError(f"the workload has used a wrong command line: {words}") from error
