@@ -24,6 +24,8 @@ LATE_NS: Final = 60 * NS
 """A time that no leader has handled for this long counts as missed."""
 CLOCK_CORRECTION_NS: Final = 3 * 3600 * NS
 """A clock that goes back by more than this was wrong before: the schedule starts over. Otherwise no time repeats."""
+FREQUENT_CORRECTION_NS: Final = 120 * NS
+"""The same for a schedule that runs at least hourly, which would miss its runs for as long as the error was large."""
 RUNS_LEVEL: Final = 3
 """The first level whose leaders keep the tasks of a run beyond the replica count of the spec."""
 _STACK: Final = "com.docker.stack.namespace"
@@ -147,7 +149,7 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     """
     status = service.schedule
     assert status is not None, "the service is migrated"
-    if status.handled_until > now + CLOCK_CORRECTION_NS:
+    if status.handled_until > now + FREQUENT_CORRECTION_NS and _starts_over(table, status, now):
         status = replace(status, handled_until=now)
     run = status.run
     running = run is not None and not run.finished_at
@@ -157,7 +159,8 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     if due > status.handled_until:
         missed = table.missed == "skip" and now - due > LATE_NS
         overlapped = table.overlap == "skip" and run is not None and due < run.finished_at <= now
-        if delegated:
+        repeated = run is not None and due == run.scheduled_at and _is_frequent(table, now)
+        if delegated or repeated:
             status = replace(status, handled_until=due)
         elif missed or overlapped:
             status = replace(status, handled_until=due, skipped_at=due)
@@ -166,6 +169,16 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     if status.queued and (not running or table.overlap == "replace"):
         return _started(view, replace(service, schedule=status), table, now)
     return service if status == service.schedule else replace(service, schedule=status)
+
+
+def _starts_over(table: cron.CronSchedule, status: ScheduleStatus, now: int) -> bool:
+    return _is_frequent(table, now) or status.handled_until > now + CLOCK_CORRECTION_NS
+
+
+def _is_frequent(table: cron.CronSchedule, now: int) -> bool:
+    """Over two intervals, so that `0 3,4 * * *` does not count as hourly."""
+    first = table.next(now)
+    return table.next(table.next(first)) - first <= 2 * 3600 * NS
 
 
 def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -> Service:

@@ -14,6 +14,7 @@ from api.wire.logins import without_logins
 from base.clock import NS
 from base.histogram import DurationHistogram
 from base.taskhealth import busy
+from manager.store.futuretimes import TOLERANCE_NS
 from manager.store.store import Batch, Store
 from manager.store.transitions import TRANSITIONS, Component
 
@@ -37,6 +38,15 @@ def merged(task: Task, status: TaskStatus) -> Task | None:
     if (before.state, status.state) not in TRANSITIONS[Component.DISPATCHER]:
         return None
     return msgspec.structs.replace(task, status=status)
+
+
+def _not_in_future(status: TaskStatus, now: int) -> TaskStatus:
+    """Delays count from these times, and must not wait for a node whose clock is ahead."""
+    if max(status.timestamp, status.ran_at) <= now + TOLERANCE_NS:
+        return status
+    ahead_ns = max(status.timestamp - now, 0)
+    ran_at = min(status.ran_at - ahead_ns, now) if status.ran_at else 0
+    return msgspec.structs.replace(status, timestamp=status.timestamp - ahead_ns, ran_at=ran_at)
 
 
 class StatusWriter:
@@ -94,7 +104,7 @@ class StatusWriter:
             task = batch.view.get(Task, task_id)
             if task is None or task.node_id != node_id:
                 continue
-            new = merged(task, status)
+            new = merged(task, _not_in_future(status, batch.now))
             if new is None:
                 continue
             with batch.isolated(task.service_id or task.id):

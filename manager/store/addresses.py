@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from api.types.base import Record
 from api.types.objects import Attachment, Node, NodeState, Service, SwarmNetwork, Task
 from base.clock import NS
@@ -64,6 +66,12 @@ class AddressHistory:
         self.highest_vni = max(self.highest_vni, network.vni)
         if removed:
             self.uses = {key: use for key, use in self.uses.items() if use.network_id != network.id}
+
+    def limit_times(self, now: int) -> None:
+        """After `futuretimes` has corrected the nodes' times. An earlier time errs on the safe side: more nodes count
+        as knowing the address."""
+        for key, use in self.uses.items():
+            self.uses[key] = replace(use, since=min(use.since, now), freed_at=min(use.freed_at, now))
 
     def prune(self, nodes: Mapping[str, Node], time: int) -> None:
         """Does nothing until the history has grown by KEPT_COUNT."""

@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.base import Record
 from api.types.objects import Meta, Service, Task
+from manager.store import futuretimes
 from manager.store.addresses import AddressHistory, AddressUse
 from manager.store.tables import DECODERS, TABLES, StoreObject, Table, encode
 from manager.store.transitions import Component, violation
@@ -150,8 +151,8 @@ class Tables:
     def __init__(self, rows: Mapping[str, Rows]) -> None:
         self.index = 0
         self.time = 0
-        """Stamp of the last transaction. It only grows, whatever the leaders' clocks say, so creation times order the
-        tasks of a slot."""
+        """Stamp of the last transaction. It is later than every stored stamp of a task, whatever the leaders' clocks
+        say, so creation times order the tasks of a slot."""
         self.rows = rows
         self.addresses = AddressHistory()
         """Of applied transactions only."""
@@ -177,7 +178,22 @@ class Tables:
     def perform(self, index: int, time: int, actions: Decoded) -> list[Change]:
         """Make the changes of an accepted transaction; `time` is its leader's clock."""
         self.index, self.time = index, max(time, self.time + 1)
-        return [self._perform(action, new) for action, new in actions]
+        changes = [self._perform(action, new) for action, new in actions]
+        if self.time > time + futuretimes.TOLERANCE_NS:
+            return self._correct_times(time, changes)
+        return changes
+
+    def _correct_times(self, now: int, changes: list[Change]) -> list[Change]:
+        """Returns `changes` together with the corrections, with one change for each object."""
+        by_object = {(change.table, change.id): change for change in changes}
+        stored = [(table, item) for table in futuretimes.TABLES for item in self.rows[table].all()]
+        corrected, self.time = futuretimes.corrected([item for _, item in stored], now)
+        for (table, old), new in zip(stored, corrected, strict=True):
+            if new is not old:
+                self.rows[table].put(new)
+                earlier = by_object.get((table, new.id))
+                by_object[table, new.id] = Change(self.index, table, new.id, earlier.old if earlier else old, new)
+        return list(by_object.values())
 
     def _perform(self, action: Action, new: StoreObject | None) -> Change:
         rows = self.rows[action.table]
@@ -205,7 +221,10 @@ class Memory(Tables):
         rejection = self.judge(transaction.component, transaction.actions)
         if rejection is not None:
             return rejection
+        time_before = self.time
         changes = self.perform(index, transaction.time, transaction.actions)
+        if self.time < time_before:
+            self.addresses.limit_times(transaction.time)
         for change in changes:
             if change.table in ("services", "tasks", "guests"):
                 self.addresses.follow(change.old, change.new, index, self.time)
