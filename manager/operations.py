@@ -18,6 +18,7 @@ from api.types.stacks import Result
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
+from api.types.volumelocations import Locations
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import VolumeSet
 from api.types.wireguard import WireGuardChange
@@ -171,6 +172,12 @@ class BackUpVolumes(Operation, frozen=True, kw_only=True):
     new_repository: bool = False
 
 
+class RecordLocations(Operation, frozen=True, kw_only=True):
+    """For leaders of level 5."""
+
+    request: Locations
+
+
 class LockStack(Operation, frozen=True, kw_only=True):
     """For leaders of level 4, like the next four."""
 
@@ -280,6 +287,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "GetProblemTimes": (GetProblemTimes, dict[str, int]),
     "TransferVolumes": (TransferVolumes, VolumeSet),
     "BackUpVolumes": (BackUpVolumes, None),
+    "RecordLocations": (RecordLocations, None),
     "LockStack": (LockStack, None),
     "UnlockStack": (UnlockStack, None),
     "BeginRevision": (BeginRevision, int),

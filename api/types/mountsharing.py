@@ -8,6 +8,8 @@ from pathlib import PurePosixPath
 
 from api.types.swarm import Mount, ServiceSpec
 
+ANONYMOUS_LABEL = "com.docker.stack.anonymous"
+"""On a volume that a Compose file does not name: its path in the container."""
 _PER_TASK_PLACEHOLDERS = (".Task.ID", ".Task.Name")
 
 
@@ -40,6 +42,22 @@ def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
         mount.source for mount in mounts if is_local_volume(mount) and not mount.read_only and not _per_task(mount)
     )
     return list(dict.fromkeys(names))
+
+
+def volumes_of_all_replicas(mounts: Iterable[Mount]) -> list[Mount]:
+    """The writable local volumes that have the same name in every slot, so that replicas on one node share them."""
+    writable = (mount for mount in mounts if is_local_volume(mount) and not mount.read_only)
+    return [mount for mount in writable if not ("{{" in mount.source and ".Task." in mount.source)]
+
+
+def is_anonymous(mount: Mount) -> bool:
+    """Whether `shoal deploy` has chosen the volume's name, for a path that the Compose file gives no volume."""
+    return mount.volume_options is not None and ANONYMOUS_LABEL in mount.volume_options.labels
+
+
+def is_adopted(mount: Mount) -> bool:
+    """Whether it is the anonymous volume of one task, which `shoal deploy` has kept under its generated name."""
+    return is_anonymous(mount) and "{{" not in mount.source
 
 
 def shared_mount(first: Iterable[Mount], second: Iterable[Mount]) -> Mount | None:

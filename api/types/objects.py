@@ -290,6 +290,8 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     checked_at: int = 0
     """When the last check ended."""
     check_error: str = ""
+    volumes: list[str] = []
+    """The slot's volumes at the last snapshot. Empty for a snapshot of an earlier release."""
 
 
 class SlotStatus(Record, frozen=True, kw_only=True):

@@ -43,6 +43,8 @@ class VolumeInfo(Record, frozen=True, kw_only=True):
     size: int = 0
     driver: str = "local"
     containers: int = 0
+    empty: bool = False
+    """It is known to have no files."""
     writers: list[str] = []
     """The names of running containers that can write to it, and are no tasks."""
 

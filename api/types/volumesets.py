@@ -86,6 +86,8 @@ class Standby(Record, frozen=True, kw_only=True):
     """When the label was removed. The copy stays until the current copy's node has confirmed its volumes."""
     unchecked: bool = False
     """Release 0.2.0 took part in making the copy, so no checksums confirm it."""
+    volumes: list[str] = []
+    """The set's volumes when the copy was made. Empty for a copy of an earlier release."""
 
 
 class OldCopyKind(enum.StrEnum):

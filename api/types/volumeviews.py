@@ -26,6 +26,8 @@ class TransferView(Api, kw_only=True):
     """For a failover: writes after this time are not in the standby copy."""
     old_copies: list[str] = []
     """The names that the replaced volumes get on the source."""
+    slots: list[str] = []
+    """The replicas that use the volumes: `db.1`."""
     warning: str = ""
 
 
@@ -44,6 +46,8 @@ class BackupView(Api, kw_only=True):
     checked: str = ""
     """When the last check of the repository ended."""
     check_error: str = ""
+    started: str = ""
+    """When the last run began, which tells it from the runs before."""
 
 
 class StandbyView(Api, kw_only=True):
@@ -61,6 +65,8 @@ class SwarmVolume(Api, kw_only=True):
     driver: str = "local"
     size: int = -1
     """Bytes; -1 if unknown."""
+    empty: bool = False
+    """It is known to have no files."""
     slots: list[str] = []
     """The users among services: `db.1`."""
     writers: list[str] = []
@@ -68,6 +74,11 @@ class SwarmVolume(Api, kw_only=True):
     status: str = ""
     """A short sentence on anything unusual."""
     backup: BackupView | None = None
+    """Of the slot that backed it up last."""
+    backups: dict[str, BackupView] = {}
+    """Of each slot with backups."""
+    current: bool = False
+    """The managers know this copy as the data of a service, which may have been removed."""
     standby: StandbyView | None = None
     transfer: TransferView | None = None
 

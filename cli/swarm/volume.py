@@ -1,23 +1,33 @@
-"""`shoald volume`: list the swarm's volumes, move them, back them up, restore them, and fail over to a standby copy."""
+"""`shoal volume`: list the swarm's volumes, move them, back them up, restore them, and fail over to a standby copy."""
 
 from __future__ import annotations
 
 import argparse
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
 from api.client.client import Client
 from api.errors import Internal, InvalidArgument, NotFound, Unavailable
-from api.types.volumeviews import BackupBody, Restored, SnapshotView, SwarmVolumes, TransferBody, TransferView
+from api.types.volumeviews import (
+    BackupBody,
+    BackupView,
+    Restored,
+    SnapshotView,
+    SwarmVolumes,
+    TransferBody,
+    TransferView,
+)
 from cli import output
 from cli.output import printable
 from cli.parser import NODE, SERVICE, Parser
 from cli.progress import Progress, waiting
 from cli.swarm import volumetext as text
 from cli.swarm.connection import connect
+from cli.swarm.services import service_named
+from cli.swarm.volumestart import start_failure
 
 T = TypeVar("T")
 
@@ -142,6 +152,8 @@ def _move(client: Client, given: argparse.Namespace) -> str:
             f"would move {what}" if given.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
         )
     _follow(client, started)
+    if failure := start_failure(client, given.service, started):
+        raise Unavailable(f"moved {what}, but {failure}")
     return f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
 
 
@@ -153,6 +165,8 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
         return f"{given.service} {'would start' if given.dry_run else 'starts'} on {started.target}. {loss}"
     output.say(loss)
     _follow(client, started)
+    if failure := start_failure(client, given.service, started):
+        raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
     return (
         f"{given.service} starts on {started.target}. {started.source} keeps its data as "
         f"{', '.join(started.old_copies)} until you remove it"
@@ -166,6 +180,7 @@ def _adopt(client: Client, given: argparse.Namespace) -> str:
     started = _post(client, "/adopt", TransferView, body)
     if not given.dry_run:
         _follow(client, started)
+        output.warn(start_failure(client, given.service, started))
     return (
         f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
         f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
@@ -207,6 +222,10 @@ def _backup_body(given: argparse.Namespace) -> BackupBody:
 
 
 def _backup(client: Client, given: argparse.Namespace) -> str:
+    follows_labels = not given.volume and not given.repository
+    before: dict[str, BackupView] = {}
+    if follows_labels and given.name and not given.detach:
+        before = _by_slot(client.get("/swarm/volumes", SwarmVolumes, service=given.name))
     with waiting(f"backing up {given.name}"):
         made = _post(client, "/backup", list[SnapshotView], _backup_body(given))
     if made:
@@ -214,22 +233,13 @@ def _backup(client: Client, given: argparse.Namespace) -> str:
         return f"made snapshot {made[0].id} of {', '.join(made[0].volumes)}"
     if given.detach:
         return f"the backup has started; {output.program} volume ls shows the progress"
-    watched: set[tuple[str, str]] | None = None
-    with Progress(sys.stderr) as progress:
-        while True:
-            rows = [row for row in _polled(client, "", SwarmVolumes, service=given.name).volumes if row.backup]
-            if watched is None:
-                watched = {
-                    (row.name, row.slots[0]) for row in rows if not given.slot or _has_slot(row.slots, given.slot)
-                }
-            backups = {row.slots[0]: row.backup for row in rows if row.backup and (row.name, row.slots[0]) in watched}
-            progress.show(
-                "; ".join(f"{slot}: {text.running_backup(each)}" for slot, each in backups.items() if each.running)
-            )
-            if not any(each.running for each in backups.values()):
-                break
+    backups = _own_runs(client, given, before)
     if errors := [f"the backup of {slot} failed: {each.error}" for slot, each in backups.items() if each.error]:
         raise Unavailable(printable("; ".join(errors)))
+    if not backups or any(
+        run.snapshot in ("", before.get(slot, BackupView()).snapshot) for slot, run in backups.items()
+    ):
+        raise Unavailable(f"the backup of {given.name} ended without a snapshot, because the service has changed")
     output.warn(*(each.warning for each in backups.values()))
     return "\n".join(
         f"made snapshot {each.snapshot} of {slot}; it was frozen for {each.freeze_seconds:.2f} s"
@@ -237,8 +247,37 @@ def _backup(client: Client, given: argparse.Namespace) -> str:
     )
 
 
-def _has_slot(slots: Sequence[str], number: int) -> bool:
-    return any(each.endswith(f".{number}") for each in slots)
+def _own_runs(client: Client, given: argparse.Namespace, before: Mapping[str, BackupView]) -> dict[str, BackupView]:
+    """Waits for the runs that this command has started, and returns them by slot. Other slots and other services may
+    use the same volumes, and their status is of other runs."""
+    service = service_named(client, given.name).spec["Name"]
+    started: set[str] = set()
+    with Progress(sys.stderr) as progress:
+        while True:
+            found = _by_slot(_polled(client, "", SwarmVolumes, service=given.name))
+            if not started:
+                own = [slot for slot in found if slot.rpartition(".")[0] == service]
+                own = [slot for slot in own if not given.slot or slot == f"{service}.{given.slot}"]
+                started = {slot for slot in own if _is_new_run(found[slot], before.get(slot))}
+            runs = {slot: found.get(slot, BackupView()) for slot in sorted(started)}
+            progress.show("; ".join(f"{slot}: {text.running_backup(run)}" for slot, run in runs.items() if run.running))
+            if not any(run.running for run in runs.values()):
+                return runs
+
+
+def _is_new_run(now: BackupView, before: BackupView | None) -> bool:
+    # Earlier releases do not say when a run began.
+    return before is None or now.running or now.started != before.started or (not now.started and now != before)
+
+
+def _by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
+    backups: dict[str, BackupView] = {}
+    for row in found.volumes:
+        if row.backups:
+            backups |= row.backups
+        elif row.backup is not None:  # an earlier release has one status for all slots of a volume
+            backups |= dict.fromkeys(row.slots, row.backup)
+    return backups
 
 
 def _backups(client: Client, given: argparse.Namespace) -> str:
@@ -251,6 +290,8 @@ def _restore(client: Client, given: argparse.Namespace) -> str:
         restored = _post(client, "/restore", Restored, _backup_body(given))
     if restored.transfer is not None:
         _follow(client, restored.transfer)
+        # The data is back in any case. After the loss of all hosts, the image may be built only later.
+        output.warn(start_failure(client, given.name, restored.transfer))
     line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.set_aside:
         return f"{line}. The replaced data is kept as {', '.join(restored.set_aside)}"

@@ -1,4 +1,4 @@
-"""Which volumes of a node `shoald volume adopt` makes the data of a service. Pure."""
+"""Which volumes of a node `shoal volume adopt` makes the data of a service. Pure."""
 
 from __future__ import annotations
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
 from api.types.levels import HISTORY_LEVEL, IDENTITY_LEVEL
 from api.types.objects import Node, Service
+from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation, Location, Locations
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
 from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
 from api.types.volumesets import Member, TransferKind, VolumeSet
@@ -39,7 +40,7 @@ from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.membership import node_name
 from manager.volumes.requests import chosen_slot
-from manager.volumes.targets import is_ready
+from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
 from worker.volumes.node import SIZES_S, NodeVolumes
 
@@ -125,6 +126,26 @@ class VolumeApi:
         await asyncio.gather(*map(ask, node_ids))
         return inventories, sorted(warnings)
 
+    # --- locations ----------------------------------------------------------------------------------------------
+
+    async def locations(self, stack: str) -> Locations:
+        """Raises NotSupported while a manager runs an earlier release, so that a client knows before it plans."""
+        manager = self._manager()
+        view = await manager.current_view()
+        manager.control.require_level(LOCATIONS_LEVEL, "the locations of data")
+        found = [
+            Location(name=record.name, node_id=record.node_id, shared=record.shared)
+            for record in view.all(DataLocation)
+            if record.stack == stack
+        ]
+        return Locations(stack=stack, locations=found)
+
+    async def record_locations(self, body: Locations) -> Locations:
+        manager = self._manager()
+        manager.control.require_level(LOCATIONS_LEVEL, "the locations of data")
+        await manager.execute(ops.RecordLocations(request=body))
+        return await self.locations(body.stack)
+
     # --- moves and failovers ------------------------------------------------------------------------------------
 
     async def move(self, body: TransferBody) -> TransferView:
@@ -137,7 +158,7 @@ class VolumeApi:
         request, manager = _request(TransferKind.RESTORE, body), self._manager()
         manager.control.require_level(IDENTITY_LEVEL, "the adoption of volumes")
         if not body.node:
-            raise InvalidArgument("name the node that has the data: shoald volume ls lists the copies")
+            raise InvalidArgument("name the node that has the data: shoal volume ls lists the copies")
         view = await manager.current_view()
         service, node = find_service(view, body.service), find_node(view, body.node)
         slot = chosen_slot(service, service.slots or [1], body.slot)
@@ -192,7 +213,8 @@ class VolumeApi:
 
     async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
         found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
-        return [each for each in found if not body.name or _slot_of(each, body) is not None]
+        names = _backup_names(view, body.name)
+        return [each for each in found if not body.name or _slot_of(each, body, names) is not None]
 
     def _chosen_node(self, view: View | None, body: BackupBody) -> str:
         """By default the node with the service's volumes, since a directory repository may exist only there."""
@@ -204,7 +226,13 @@ class VolumeApi:
             return find_node(view, body.node).id
         service = view.service_named(body.name) if not body.volumes or not body.repository else None
         homes = [slot.home for n, slot in sorted(service.slots.items()) if body.slot in (0, n)] if service else []
-        return next((each for each in homes if is_ready(view.get(Node, each))), self._node_id)
+        ready = [home for home in homes if is_ready(view.get(Node, home))]
+        if ready:
+            return ready[0]
+        # The data is lost, so a restore needs a node on which the service can run.
+        sets = [found for found, slot in _sets_of(view, body.name) if body.slot in (0, slot)]
+        suitable = serving_nodes(view, sets[0])[0] if service is not None and sets else []
+        return suitable[0] if suitable and self._node_id not in suitable else self._node_id
 
     async def restore(self, body: BackupBody) -> Restored:
         _required_name(body)
@@ -212,7 +240,7 @@ class VolumeApi:
         node_id = self._chosen_node(view, body)
         node = node_name(view, node_id) if view is not None else socket.gethostname()
         snapshot = _chosen_snapshot(await self._snapshots(view, node_id, body), body, _swarm_id(view), node)
-        names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body)
+        names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body, _backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         by_leader = bool(replaced) and view is not None and bool(slot)
         if body.replace and view is not None and not by_leader:
@@ -262,10 +290,25 @@ def _repository(view: View | None, body: BackupBody) -> Repository:
     return Repository(location=body.repository, credentials=body.credentials)
 
 
-def _slot_of(snapshot: Snapshot, body: BackupBody) -> int | None:
+def _sets_of(view: View, service: str) -> list[tuple[VolumeSet, int]]:
+    """The service's sets, each with the slot."""
+    return [
+        (found, member.slot) for found in view.all(VolumeSet) for member in found.members if member.service == service
+    ]
+
+
+def _backup_names(view: View | None, service: str) -> set[str]:
+    """The names under which the service's volumes may have been backed up: its own, and its names before a rename."""
+    if view is None:
+        return {service}
+    members = {member.service for found, _ in _sets_of(view, service) for member in found.members}
+    return {service} | {name for name in members if view.service_named(name) is None}
+
+
+def _slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> int | None:
     """The slot of a service's snapshot; 0 for a backup without a service; None if the request does not mean it."""
     service, _, number = snapshot.name.rpartition(".")
-    if service == body.name and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
+    if service in names and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
         return int(number)
     return 0 if snapshot.name == body.name and not body.slot else None
 
@@ -275,12 +318,13 @@ def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody, swarm: str
     matching = [each for each in snapshots if each.id.startswith(body.snapshot[:8])]
     if not matching:
         wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
-        raise NotFound(f"the repository has no {wanted} of {body.name}; shoald volume backups lists them")
+        raise NotFound(f"the repository has no {wanted} of {body.name}; shoal volume backups lists them")
     if body.snapshot and len(matching) > 1:
         raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
     own = [each for each in matching if (each.node in ("", node) if each.owner == MANUAL else each.owner == swarm)]
     matching = own or matching
-    if len(names := sorted({each.name for each in matching})) > 1:
+    if len({each.name.rpartition(".")[2] for each in matching}) > 1:
+        names = sorted({each.name for each in matching})
         raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
     return matching[-1]
 

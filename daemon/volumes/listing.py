@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from api.types.objects import BackupStatus, Service
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
@@ -30,6 +32,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
             node=node_name(view, node_id),
             driver=each.driver,
             size=each.size,
+            empty=each.empty,
             writers=each.writers,
         )
         for node_id, volumes in inventories.items()
@@ -45,6 +48,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
     for volume_set in view.all(VolumeSet):
         for name in volume_set.missing if volume_set.members else ():
             rows[volume_set.node_id, name] = row(volume_set.node_id, name)
+    ranks: dict[tuple[str, str], tuple[bool, int]] = {}
     for service in view.all(Service):
         for node_id, number, label in _places(view, service):
             slot = service.slots.get(number)
@@ -54,10 +58,16 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                     each.driver, rows[node_id, each.name] = "bind", each
                 each.slots = [*each.slots, label]
                 if slot is not None and slot.backup is not None and slot.home == node_id:
-                    each.backup = _backup(slot.backup, _ahead(view, slot.backup))
+                    backup = _backup(slot.backup, _ahead(view, slot.backup), each.name)
+                    each.backups = each.backups | {label: backup}
+                    # A slot that was scaled away keeps its last status, which says nothing about later backups.
+                    rank = (not slot.removed_at, slot.backup.started_at)
+                    if rank >= ranks.setdefault((node_id, each.name), rank):
+                        each.backup, ranks[node_id, each.name] = backup, rank
     for volume_set in view.all(VolumeSet):
         for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
-            each.standby = _standby(view, volume_set.standby) if volume_set.standby is not None else None
+            each.current = True
+            each.standby = _standby(view, volume_set.standby, each.name) if volume_set.standby is not None else None
             each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
             if wrong := volume_set.missing.get(each.name):
@@ -113,7 +123,9 @@ def _ahead(view: View, status: BackupStatus) -> str:
     return min(runs, default=(0, ""))[1]
 
 
-def _backup(status: BackupStatus, ahead: str) -> BackupView:
+def _backup(status: BackupStatus, ahead: str, volume: str) -> BackupView:
+    if status.volumes and volume not in status.volumes and not is_bind_name(volume):
+        status = replace(status, snapshot="", taken_at=0, freeze_ns=0, notice="")  # that snapshot is of other volumes
     progress = Progress(copied_bytes=status.copied_bytes, total_bytes=status.total_bytes)
     return BackupView(
         snapshot=status.snapshot,
@@ -127,10 +139,13 @@ def _backup(status: BackupStatus, ahead: str) -> BackupView:
         checking=status.checking,
         checked=time_text(status.checked_at),
         check_error=status.check_error,
+        started=time_text(status.started_at),
     )
 
 
-def _standby(view: View, standby: Standby) -> StandbyView:
+def _standby(view: View, standby: Standby, volume: str) -> StandbyView:
+    if standby.volumes and volume not in standby.volumes:
+        standby = replace(standby, taken_at=0, freeze_ns=0)
     node_id = standby.node_id or standby.target
     return StandbyView(
         node=node_name(view, node_id) if node_id else "",
@@ -151,6 +166,7 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         source=node_name(view, volume_set.node_id),
         target=node_name(view, transfer.target),
         volumes=volume_set.volumes,
+        slots=_names(volume_set),
         progress=_progress(transfer.progress),
         message=transfer.waiting,
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",

@@ -7,15 +7,16 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume, is_system_path
+from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
+from api.types.volumelocations import LOCATION_LABEL
 from api.wire import backups, templates
 from api.wire.volumenames import bind_name
 from base.clock import NS
 from manager.cron import schedule as cron
 from manager.labels.definitions import BACKUP as BACKUP
-from manager.labels.definitions import MOVE, VOLUMES, duration
+from manager.labels.definitions import MOVE, VOLUMES, duration, is_pinned
 
 T = TypeVar("T")
 
@@ -56,6 +57,11 @@ class BackupPolicy(NamedTuple):
 
 def moves(labels: Mapping[str, str]) -> bool:
     return labels.get(VOLUMES) == MOVE
+
+
+def is_protected(labels: Mapping[str, str]) -> bool:
+    """Whether Shoal moves the service's volumes or backs them up."""
+    return moves(labels) or BACKUP in labels
 
 
 def duration_of(labels: Mapping[str, str], name: str) -> int:
@@ -142,7 +148,19 @@ def warnings(spec: ServiceSpec) -> list[str]:
             mounts[mount.target] = "bind"
         elif mount.type == "volume" and not is_local_volume(mount):
             mounts[mount.target] = "external" if mount.source else "anonymous"
-    return [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)]
+    return [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)] + _replica_warnings(spec)
+
+
+def _replica_warnings(spec: ServiceSpec) -> list[str]:
+    replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
+    volumes = volumes_of_all_replicas(spec.task_template.container_spec.mounts)
+    # With a location, `shoal deploy` has placed the replicas, and the scheduler keeps new ones off a protected volume.
+    if not volumes or (replicas or 0) < 2 or not is_pinned(spec.labels) or LOCATION_LABEL in spec.labels:
+        return []
+    return [
+        f"each node has its own volume {volumes[0].source}: replicas on one node write to the same files, which "
+        "corrupts a database, and a replica on another node starts empty"
+    ]
 
 
 def check(spec: ServiceSpec) -> None:

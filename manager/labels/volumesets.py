@@ -6,26 +6,54 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.types.objects import Node, Service, Task, TaskState
+from api.types.mountsharing import is_adopted
+from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
-from manager.labels.definitions import VOLUMES, is_pinned, volume_policy
+from api.wire import constraints
+from manager.labels.definitions import BACKUP, is_pinned, volume_policy
+from manager.labels.locations import location_of_slot
 from manager.labels.volumelabels import SECRET, moves, volume_names
 from manager.store.view import View
 
 
 def find_set(
-    sets: Iterable[VolumeSet], member: Member, volumes: Collection[str], home: str, *, moving: bool
+    view: View, sets: Iterable[VolumeSet], service: Service, slot: int, volumes: Collection[str], home: str
 ) -> VolumeSet | None:
-    """The set of a slot. With `moving`, a slot that has not started yet joins another service that moves one of its
-    volumes; replicas of one service keep volumes of their own, as in Docker."""
-    sharing = [each for each in sets if not set(each.volumes).isdisjoint(volumes)]
-    own = [each for each in sharing if member in each.members]
+    """The set of a slot. A slot without one joins the set that has one of its volumes on its node, which is its home
+    or the location of its data. If it has neither, it looks for its volumes among the sets of other services."""
+    sharing = [volume_set for volume_set in sets if not set(volume_set.volumes).isdisjoint(volumes)]
+    member = Member(service=service.spec.name, slot=slot)
+    own = [volume_set for volume_set in sharing if member in volume_set.members]
+    if own:
+        return own[0]
+    location = location_of_slot(view, service.spec.labels, slot)
+    if not home and location is not None and not _has_adopted_volume(service, slot):
+        home = location.node_id
     if home:
-        others = [each for each in sharing if each.node_id == home]
-    else:
-        movable = (each for each in sharing if moving and not each.stays)
-        others = [each for each in movable if any(other.service != member.service for other in each.members)]
-    return next(iter(own + others), None)
+        return next((volume_set for volume_set in sharing if volume_set.node_id == home), None)
+    newest_first = sorted(sharing, key=lambda volume_set: volume_set.epoch, reverse=True)
+    return next((volume_set for volume_set in newest_first if _may_join(view, volume_set, service, slot)), None)
+
+
+def _has_adopted_volume(service: Service, slot: int) -> bool:
+    """Whether the slot mounts a volume that has the data of the first replica alone."""
+    return slot != 1 and any(map(is_adopted, service.spec.task_template.container_spec.mounts))
+
+
+def _may_join(view: View, volume_set: VolumeSet, service: Service, slot: int) -> bool:
+    """Services that move a volume share it, and a renamed service takes over the slots of the removed one. Replicas
+    of one service keep volumes of their own, as in Docker."""
+    moving = moves(service.spec.labels)
+    others = [member for member in volume_set.members if member.service != service.spec.name]
+    if any(view.service_named(member.service) is not None for member in others):
+        return moving and not volume_set.stays
+    if not any(member.slot == slot for member in others):
+        return False
+    # Constraints that exclude the node are the user's choice of another copy, unless the volumes can follow them.
+    node, wanted = view.get(Node, volume_set.node_id), service.spec.task_template.placement
+    return (
+        moving or node is None or wanted is None or constraints.satisfied(constraints.parse(wanted.constraints), node)
+    )
 
 
 def binds(volume_set: VolumeSet, labels: Mapping[str, str]) -> bool:
@@ -40,8 +68,7 @@ def placement(view: View, task: Task) -> tuple[Task, str]:
     if service is None:
         return task, ""
     volumes, moving = volume_names(service, task.slot, task.spec), moves(task.labels)
-    member = Member(service=service.spec.name, slot=task.slot)
-    found = find_set(view.all(VolumeSet), member, volumes, task.home, moving=moving)
+    found = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
     if found is None or not binds(found, task.labels):
         return (task, "") if task.home or not moving else _beside_first_user(view, task, volumes)
     task, transfer = replace(task, home=found.node_id), found.transfer
@@ -68,14 +95,31 @@ def loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
 
 
 def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
-    """The commands that give a service data again, those with the newest data first."""
-    ways = [f"shoald volume failover {service}"] if volume_set.standby and volume_set.standby.node_id else []
-    ways += [f"shoald volume adopt {service} NODE", f"shoald volume restore --replace {service}"]
+    """The commands that give a service data again, those with the newest data first. Each names the member of the
+    set that has the labels which the command needs."""
+    services = [found for member in volume_set.members if (found := view.service_named(member.service)) is not None]
+    services.sort(key=lambda found: found.spec.name != service)
+    movers = [found for found in services if moves(found.spec.labels)]
+    backed_up = [found for found in services if BACKUP in found.spec.labels]
+    standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
+    ways = []
+    if movers and standby is not None and standby.status.state is NodeState.READY:
+        ways.append(f"shoal volume failover {arguments_for(volume_set, movers[0])}")
+    if backed_up:
+        ways.append(f"shoal volume restore --replace {arguments_for(volume_set, backed_up[0])}")
+    ways.append(f"shoal volume adopt {arguments_for(volume_set, services[0]) if services else service} NODE")
     rejoin = "Join the node again, or run" if view.get(Node, volume_set.node_id) is None else "Run"
     return (
-        f"{rejoin} {' or '.join(ways)}; shoald volume ls lists the copies, and {VOLUMES}=prefer starts it with empty "
-        "volumes"
+        f"{rejoin} {' or '.join(ways)}; shoal volume ls lists the copies. To start empty, create the volume on a node, "
+        "and adopt it"
     )
+
+
+def arguments_for(volume_set: VolumeSet, service: Service) -> str:
+    """The arguments by which a `shoal volume` command selects this set of the service."""
+    name = service.spec.name
+    slots = [member.slot for member in volume_set.members if member.service == name]
+    return f"{name} --slot {slots[0]}" if slots and len(service.slots) > 1 else name
 
 
 def backup_secret(view: View, service: Service) -> str:

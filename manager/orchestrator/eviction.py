@@ -44,7 +44,7 @@ from manager.orchestrator.slots import (
 from manager.spec import updatestatus
 
 NODE_DOWN: Final = "its node is down: the task keeps running if the node returns before it is replaced"
-VOLUMES_FIRST: Final = "its volumes are copied first; see shoald volume ls"
+VOLUMES_FIRST: Final = "its volumes are copied first; see shoal volume ls"
 
 
 class Budget(msgspec.Struct):

@@ -23,6 +23,7 @@ from api.wire.taskerrors import NO_SUITABLE_NODE
 from base.clock import NS
 from base.diskerrors import NO_SPACE
 from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
+from manager.labels.locations import NodeLimit
 from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
@@ -54,6 +55,7 @@ def decide(
     placed: Iterable[Task],
     now: int = 0,
     totals: Mapping[str, Totals] | None = None,
+    limits: Mapping[str, NodeLimit] | None = None,
 ) -> list[Decision]:
     """Schedule the pending tasks.
 
@@ -63,6 +65,7 @@ def decide(
             resources until the end.
         now: ns; recent failures before this time count against a node.
         totals: by node, the sum of further tasks that are not in `placed`.
+        limits: by task ID, the nodes that its data allows.
     """
     infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
@@ -76,8 +79,9 @@ def decide(
             count = FAILURES_MAX if NO_SPACE in task.status.err else 1
             failures[task.service_id, task.spec_version, task.node_id] += count
     decisions: list[Decision] = []
-    for group in _groups(pending):
-        decisions.extend(_place(group, infos, failures))
+    limits = limits or {}
+    for group in _groups(pending, limits):
+        decisions.extend(_place(group, infos, failures, limits.get(group[0].id) or NodeLimit()))
     return decisions
 
 
@@ -112,27 +116,36 @@ def _info(node: Node, totals: Totals | None = None) -> NodeInfo:
     )
 
 
-def _groups(pending: Sequence[Task]) -> list[list[Task]]:
+def _groups(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[list[Task]]:
     groups: dict[Hashable, list[Task]] = {}
     for task in pending:
         spec = msgspec.msgpack.encode(task.spec)
         key = (task.service_id, task.node_id, task.home, task.spec_version, spec, host_ports(task), follows(task))
-        groups.setdefault(key, []).append(task)
+        groups.setdefault((key, limits.get(task.id)), []).append(task)
     return list(groups.values())
 
 
-def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures) -> list[Decision]:
+def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures, limit: NodeLimit) -> list[Decision]:
     """Schedule equal tasks."""
     first = group[0]
     candidates = list(infos.values())
-    pinned = ""
+    pinned = f": {limit.reason}" if limit.reason else ""
     if first.node_id:
         candidates = [infos[first.node_id]] if first.node_id in infos else []
+    elif limit.only:
+        candidates = [infos[limit.only]] if limit.only in infos else []
     elif (home := infos.get(first.home)) is not None and (_stays(first) or _Checks(first).passed(home)):
         candidates = [home]
         pinned = _pinned_reason(first, home.node) if _stays(first) else ""
     checks = _Checks(first)
-    sites = _Sites(first, candidates, checks.passed, _ranking(first, failures))
+
+    def fits(info: NodeInfo) -> bool:
+        # New replicas must not share a volume with each other either.
+        if limit.excluded and (info.node.id in limit.excluded or info.service_tasks.get(first.service_id)):
+            return False
+        return checks.passed(info)
+
+    sites = _Sites(first, candidates, fits, _ranking(first, failures))
     decisions = []
     for task in group:
         info = sites.best()

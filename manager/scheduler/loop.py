@@ -13,7 +13,7 @@ from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire import publishing
 from base.taskhealth import isolated
-from manager.labels import dependson, exclusive, volumesets
+from manager.labels import dependson, exclusive, locations, volumesets
 from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load
@@ -42,7 +42,7 @@ class Scheduler:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        async with self._store.watch(("tasks", "nodes", "services", "volumesets")) as watch:
+        async with self._store.watch(("tasks", "nodes", "services", "volumesets", "data_locations")) as watch:
             await self.schedule()
             while True:
                 batch = await watch.next(FENCE_POLL_S if self._fencing else None)
@@ -71,6 +71,7 @@ class Scheduler:
         now = self._store.clock.now_ns()
         held: list[Decision] = []
         free: list[Task] = []
+        limits: dict[str, locations.NodeLimit] = {}
         for stored in pending:
             with isolated(stored.service_id):
                 task = _current(view, stored)
@@ -80,16 +81,20 @@ class Scheduler:
                 elif volumesets.shares_with(view, task, free):
                     held.append(Decision(task, "", "waiting for the node of another task that uses its volume"))
                 else:
+                    if (limit := locations.limit_of(view, task)) is not None:
+                        limits[task.id] = limit
                     free.append(task)
         self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
         self._load.update(view.by_id(Task))
-        return held + _decide(free, nodes, self._load, now)
+        return held + _decide(free, nodes, self._load, now, limits)
 
 
-def _decide(tasks: list[Task], nodes: Mapping[str, Node], load: Load, now: int) -> list[Decision]:
+def _decide(
+    tasks: list[Task], nodes: Mapping[str, Node], load: Load, now: int, limits: Mapping[str, locations.NodeLimit]
+) -> list[Decision]:
     """All tasks are decided together. If that fails, the services that fail on their own are left out."""
     with suppress(Exception):  # raised again below, unless a service is the cause
-        return decide(tasks, nodes.values(), load.others.values(), now, load.totals)
+        return decide(tasks, nodes.values(), load.others.values(), now, load.totals, limits)
     by_service: dict[str, list[Task]] = {}
     for task in tasks:
         by_service.setdefault(task.service_id, []).append(task)
@@ -98,7 +103,7 @@ def _decide(tasks: list[Task], nodes: Mapping[str, Node], load: Load, now: int) 
         with isolated(service_id):
             decide(own, nodes.values(), (), now)
             sound += own
-    return decide(sound, nodes.values(), load.others.values(), now, load.totals)
+    return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits)
 
 
 def _current(view: View, task: Task) -> Task:
@@ -128,6 +133,9 @@ def _stands(decision: Decision, view: View, nodes: Mapping[str, Node]) -> bool:
         return False  # its service has changed
     if decision.node_id and volumesets.placement(view, decision.task)[1]:
         return False  # its volumes have begun to move
+    limit = locations.limit_of(view, decision.task) if decision.node_id else None
+    if limit is not None and (decision.node_id in limit.excluded or limit.only not in ("", decision.node_id)):
+        return False  # its data has another location
     return not decision.node_id or _same(nodes[decision.node_id], view.get(Node, decision.node_id))
 
 

@@ -12,6 +12,7 @@ from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
+from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation
 from api.types.volumesets import VolumeSet
 from api.wire.httplabels import HOST
 
@@ -28,6 +29,7 @@ StoreObject: TypeAlias = (
     | HttpCertificate
     | HttpAccessControl
     | VolumeSet
+    | DataLocation
     | StackLock
     | StackRevision
     | AlertReceiver
@@ -90,6 +92,7 @@ HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
 HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
 HTTP_ACCESS_CONTROL: Final = Table("http_access_control", HttpAccessControl, level=4)
 VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
+DATA_LOCATIONS: Final = Table("data_locations", DataLocation, level=LOCATIONS_LEVEL)
 STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
 ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver, level=4)
@@ -116,6 +119,7 @@ TABLES: Final = {
         ALERT_RECEIVERS,
         ALERT_SETTINGS,
         WIREGUARD,
+        DATA_LOCATIONS,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

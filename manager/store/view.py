@@ -11,6 +11,7 @@ from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState, WireGuardConfig
 from api.types.secret import Config, Kind, Secret
 from api.types.stacks import StackLock, StackRevision
+from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from api.wire.httplabels import HOST
 from manager.store.addresses import AddressUse
@@ -29,6 +30,7 @@ T = TypeVar(
     HttpCertificate,
     HttpAccessControl,
     VolumeSet,
+    DataLocation,
     StackLock,
     StackRevision,
     AlertReceiver,

@@ -203,5 +203,6 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
             status = replace(status, repository_id=report.repository_id, notice=notice)
+            status = replace(status, volumes=labels.volume_names(service, number))
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service

@@ -87,7 +87,7 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
 
 
 def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:
-    """After `shoald restore`, the node may have a later copy than the managers know."""
+    """After `shoal restore`, the node may have a later copy than the managers know."""
     later = {
         name: each for name, each in inventory.volumes.items() if _epoch(each.claim, volume_set) > volume_set.epoch
     }
@@ -172,7 +172,7 @@ class Copies:
         )
 
     def recovered(self) -> list[VolumeSet]:
-        """Sets that only a node remembers: after `shoald restore`, or after it has left and joined again."""
+        """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""
         view = self._view
         known = {member for each in view.all(VolumeSet) for member in each.members}
         sets: dict[str, VolumeSet] = {}

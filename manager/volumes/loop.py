@@ -14,6 +14,7 @@ from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
 from api.types.objects import Node, Service
 from api.types.volumeidentity import Inventory
+from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
 from api.types.volumesets import Phase, VolumeSet
 from api.wire.logins import without_logins
@@ -27,7 +28,7 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import backups, identity, membership, orders, requests, standby, transfers
+from manager.volumes import backups, identity, locations, membership, orders, requests, standby, transfers
 
 log = logging.getLogger(__name__)
 
@@ -58,12 +59,18 @@ class VolumeController:
         return {VOLUMES_REPORT: (NODES, self.report)}
 
     def handlers(self) -> ops.Handlers:
-        return {ops.TransferVolumes: self.transfer, ops.BackUpVolumes: self.back_up}
+        return {
+            ops.TransferVolumes: self.transfer,
+            ops.BackUpVolumes: self.back_up,
+            ops.RecordLocations: self.record_locations,
+        }
 
     async def run(self) -> None:
         self._inventories, self._inventory_id = {}, swarm_id()
         try:
-            async with self._store.watch(("services", "tasks", "nodes", "volumesets", "secrets")) as watch:
+            async with self._store.watch(
+                ("services", "tasks", "nodes", "volumesets", "secrets", "data_locations")
+            ) as watch:
                 self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
@@ -156,6 +163,18 @@ class VolumeController:
 
         await self._store.update(Component.CONTROL_API, change)
 
+    async def record_locations(self, operation: ops.RecordLocations) -> None:
+        def change(batch: Batch) -> None:
+            records = locations.recorded(batch.view, operation.request)
+            for record in records:
+                batch.put(record)
+            renewed = {record.id for record in records}
+            for old in locations.expired(batch.view, batch.now):
+                if old.id not in renewed and not batch.full:
+                    batch.delete(old)
+
+        await self._store.update(Component.CONTROL_API, change)
+
 
 def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
     return {(order.id, order.phase) for each in by_node.values() for order in each.transfers}
@@ -163,7 +182,9 @@ def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
 
 def _is_relevant(service: Service) -> bool:
     labels = service.spec.labels
-    return bool(volume_policy(labels)) or any(slot.backup is not None for slot in service.slots.values())
+    if volume_policy(labels) or LOCATION_LABEL in labels:
+        return True
+    return any(slot.backup is not None for slot in service.slots.values())
 
 
 def plan(
@@ -196,6 +217,9 @@ def plan(
             wakes.append(wake_at)
             if service != stored_service and not batch.full:
                 batch.put_state(service)
+            for task in locations.misplaced(view, service):
+                if not batch.full:
+                    batch.put(task)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
     return min((each for each in wakes if each is not None), default=None)
 
@@ -246,7 +270,7 @@ def record(batch: Batch, services: Sequence[Service], node_id: str, report: Volu
 
 
 def _put(batch: Batch, after: VolumeSet) -> None:
-    """Logs the start and the end of a transfer."""
+    """Logs the start and the end of a transfer. The location of the volumes changes with their current copy."""
     stored, volumes = batch.view.get(VolumeSet, after.id), ",".join(after.volumes)
     before = stored.transfer if stored is not None else None
     if before is None and after.transfer is not None:
@@ -255,4 +279,8 @@ def _put(batch: Batch, after: VolumeSet) -> None:
         error = after.outcomes[-1].error
         text = f"failed error={error}" if error else "finished"
         log.log(logging.WARNING if error else logging.INFO, "volume %s %s volumes=%s", before.kind.value, text, volumes)
+    source = stored.node_id if stored is not None else ""
+    if source != after.node_id and (stored is not None or after.transfer is not None):
+        for follower in list(locations.following(batch.view, source, after, batch.now)):
+            batch.put(follower)
     batch.put(after)

@@ -31,7 +31,7 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
         ):
             member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
             home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
-            found = find_set((each for each in sets.values() if each.members), member, volumes, home, moving=moving)
+            found = find_set(view, (each for each in sets.values() if each.members), service, number, volumes, home)
             if found is None and home and volumes and (moving or knows_identities(view.get(Node, home))):
                 found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
             if found is not None:

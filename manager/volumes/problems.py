@@ -14,11 +14,11 @@ from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
-from manager.labels.volumesets import loss, ways_back
+from manager.labels.volumesets import arguments_for, loss, ways_back
 from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby
-from manager.volumes.membership import node_name
+from manager.volumes.membership import node_name, services_of
 from manager.volumes.targets import is_intact, is_ready
 
 OVERDUE_NS: Final = 3600 * NS
@@ -44,10 +44,10 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             of_set = [
                 *_lost(view, each, name),
                 *_transfer(view, each),
-                *_standby(view, each, name, now),
+                *_standby(view, each, now),
                 *_old_copies(view, each),
                 *_replaced_copies(view, each),
-                *_other_copies(view, each, name),
+                *_other_copies(view, each, service),
                 *_warnings(each, service, now),
             ]
             found += [(check, key(each.id, part), what, why, hint) for check, part, what, why, hint in of_set]
@@ -66,7 +66,7 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
         yield "backup", "", f"{name} cannot be backed up", error.message, "correct the labels or the secret"
         return
     for number, slot in sorted(service.slots.items()):
-        status, hint = slot.backup, f"shoald volume backup {name} tries again now"
+        status, hint = slot.backup, f"shoal volume backup {name} tries again now"
         if status is None or slot.removed_at:
             continue
         last = (
@@ -85,14 +85,14 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
             what = f"The backup of {name}.{number} waits"
             yield "backup-lock", str(number), what, f"{status.waiting}; {last}", "see restic list locks"
         if status.error:
-            yield "backup", str(number), f"The backup of {name}.{number} failed", f"{status.error}; {last}", hint
+            yield "backup", str(number), f"The backup of {name}.{number} failed", f"{last}; {status.error}", hint
         elif now > policy.schedule.next(max(status.taken_at, status.since)) + OVERDUE_NS:
             yield (
                 "backup",
                 str(number),
                 f"The backup of {name}.{number} is overdue",
                 last,
-                "shoald volume ls shows its progress",
+                "shoal volume ls shows its progress",
             )
 
 
@@ -149,10 +149,10 @@ def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Fin
         )
 
 
-def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
+def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
     for each in volume_set.other_copies:
         node = node_name(view, each.node_id)
-        hint = f"shoald volume adopt {service} {node}" + (
+        hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}" + (
             f" --copy {each.name}" * (each.name not in volume_set.volumes)
         )
         hint += " makes it the current data"
@@ -161,7 +161,7 @@ def _other_copies(view: View, volume_set: VolumeSet, service: str) -> Iterator[F
         yield (
             "volume-notice",
             f"{each.node_id}/{each.name}",
-            f"Node {node} has volume {each.name} with other data of {service}",
+            f"Node {node} has volume {each.name} with other data of {service.spec.name}",
             "the service does not use it",
             hint,
         )
@@ -175,20 +175,20 @@ def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
             "",
             what,
             volume_set.blocked,
-            "fix the cause, then wait for the retry or run shoald volume move",
+            "fix the cause, then wait for the retry or run shoal volume move",
         )
 
 
-def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Iterator[Finding]:
+def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
     if state is None or volume_set.transfer is not None or volume_set.missing:
         return
     age = f"the standby copy is {span(max(now - state.taken_at, 0))} old" if state.taken_at else "there is no copy yet"
     late = now > max(state.taken_at, state.since) + 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
     if not is_ready(view.get(Node, volume_set.node_id)):
-        if state.taken_at:
+        if state.taken_at and is_ready(view.get(Node, state.node_id)):
             what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
-            yield "volume-home", "", what, age, f"if the node does not come back: shoald volume failover {service}"
+            yield "volume-home", "", what, age, f"if the node does not come back: {_failover(view, volume_set)}"
     elif state.unwanted_since:
         return
     elif state.error:
@@ -203,7 +203,13 @@ def _standby(view: View, volume_set: VolumeSet, service: str, now: int) -> Itera
         what = f"The standby node of {volumes}, {node_name(view, state.target)}, is down"
         yield "standby", "", what, age, "bring it back; otherwise another node takes over"
     elif late:
-        yield "standby", "", f"The standby copy of {volumes} is late", age, "shoald volume ls shows its progress"
+        yield "standby", "", f"The standby copy of {volumes} is late", age, "shoal volume ls shows its progress"
+
+
+def _failover(view: View, volume_set: VolumeSet) -> str:
+    """The command, for a member that has the label which it needs."""
+    movers = [service for service, _ in services_of(view, volume_set) if labels.moves(service.spec.labels)]
+    return f"shoal volume failover {arguments_for(volume_set, movers[0]) if movers else 'SERVICE'}"
 
 
 def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:

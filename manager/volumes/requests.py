@@ -13,7 +13,6 @@ from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.definitions import MOVE, VOLUMES, volume_policy
 from manager.labels.volumelabels import STANDBY, moves, volume_names
-from manager.orchestrator.slots import meets
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
 from manager.volumes.membership import knows_identities, may_run, node_name
@@ -65,7 +64,7 @@ def _require_label(service: Service) -> None:
 
 def _require_idle(volume_set: VolumeSet) -> None:
     if volume_set.transfer is not None:
-        raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoald volume ls")
+        raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoal volume ls")
 
 
 def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
@@ -89,7 +88,7 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
         raise Conflict(f"service {request.service} has no standby copy (label {STANDBY}). Restore a backup instead")
     if targets.is_intact(view, volume_set) and not request.force:
         raise Conflict(
-            f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoald volume move loses "
+            f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoal volume move loses "
             "nothing. Use --force to start from the standby copy anyway"
         )
     _require_usable(view, volume_set, standby.node_id)
@@ -102,11 +101,13 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
         raise Conflict(f"node {name} is down")
     if any(old.node_id == node_id and not old.set_aside and old.kind is not OldCopyKind.STANDBY
            for old in volume_set.old_copies):  # fmt: skip
-        raise Conflict(f"node {name} has not set aside an old copy of the volumes yet; see shoald volume ls")
+        raise Conflict(f"node {name} has not set aside an old copy of the volumes yet; see shoal volume ls")
     for other in view.all(VolumeSet):
         shared = set(other.volumes) & set(volume_set.volumes)
         if other.id != volume_set.id and other.members and other.node_id == node_id and shared:
             raise Conflict(f"node {name} has another volume named {min(shared)}")
+    if reason := targets.cannot_serve(view, volume_set, node_id):
+        raise Conflict(f"no task could start on node {name}: {reason}")
 
 
 def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
@@ -140,12 +141,7 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
         volume_set, volumes=sorted({*volume_set.volumes, *request.restored, *(mounted if request.adopts else ())})
     )
     _require_usable(view, volume_set, target)
-    node, name = view.get(Node, target), node_name(view, target)
-    if service is not None and not moves(service.spec.labels) and node and not meets(node, service.spec.task_template):
-        raise Conflict(
-            f"node {name} does not meet the constraints of service {request.service}, so its task could not start "
-            "there. Change them first with docker service update --constraint-rm"
-        )
+    name = node_name(view, target)
     if target == volume_set.node_id:
         members = {each.service for each in volume_set.members}
         for other, volume in targets.other_users(view, volume_set, members):
@@ -173,7 +169,7 @@ def with_backup(
         status = each.backup or BackupStatus(since=now)
         if status.run_id:
             run = "check" if status.checking else "backup"
-            raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoald volume ls")
+            raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
         status = replace(backups.started(status, each, now, new_id()), new_repository=new_repository)
         slots[number] = replace(each, backup=status)
     return replace(service, slots=service.slots | slots)

@@ -45,7 +45,7 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
-    ranked, refused = targets.candidates(view, volume_set)
+    ranked, refused = targets.candidates(view, volume_set, recovery=True)
     ranked = [node_id for node_id in ranked if not _discards(volume_set, node_id)]
     if not ranked:
         return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
@@ -77,7 +77,7 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
         return now < node.meta.updated_at + PATIENCE_NS
     if standby.error and now > max(standby.since, standby.taken_at + interval_ns(view, volume_set)) + PATIENCE_NS:
         return False
-    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node)
+    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 
 
 def _discards(volume_set: VolumeSet, node_id: str) -> bool:
@@ -110,5 +110,6 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
         since=standby.since,
         unwanted_since=standby.unwanted_since,
         unchecked=not report.checked,
+        volumes=volume_set.volumes,
     )
     return replace(volume_set, standby=fresh)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import OldCopyKind, VolumeSet
+from api.wire.constraints import parse, satisfied
 from manager.labels import canary
 from manager.labels.definitions import MOVE, VOLUMES, volume_policy
 from manager.labels.volumelabels import moves, volume_names
@@ -16,6 +18,7 @@ from manager.orchestrator.slots import meets
 from manager.scheduler.decide import rank_nodes
 from manager.spec.peers import has_peer_channel
 from manager.store.view import View
+from manager.volumes import locations
 from manager.volumes.membership import may_run, node_name, services_of
 
 
@@ -38,13 +41,20 @@ def must_move(view: View, volume_set: VolumeSet) -> bool:
     return node.spec.availability == "drain" or not meets_constraints(view, volume_set, node)
 
 
-def meets_constraints(view: View, volume_set: VolumeSet, node: Node) -> bool:
-    return all(meets(node, task.spec) for task in _next_tasks(view, volume_set))
+def meets_constraints(view: View, volume_set: VolumeSet, node: Node, *, recovery: bool = False) -> bool:
+    return all(meets(node, task.spec) for task in _next_tasks(view, volume_set, recovery=recovery))
 
 
-def _next_tasks(view: View, volume_set: VolumeSet) -> list[Task]:
-    """For each member, a task like the one that would start after a move."""
-    return [_next_task(view, service, slot) for service, slot in services_of(view, volume_set)]
+def _next_tasks(view: View, volume_set: VolumeSet, *, recovery: bool) -> list[Task]:
+    """For each member, a task like the one that would start on another node. `recovery`: after a failover or a
+    restore, which also changes the constraints that an earlier release has added."""
+    tasks = []
+    for service, slot in services_of(view, volume_set):
+        task = _next_task(view, service, slot)
+        if recovery and locations.has_earlier_constraint(view, service, volume_set.node_id):
+            task = replace(task, spec=locations.without_node(task.spec, volume_set.node_id))
+        tasks.append(task)
+    return tasks
 
 
 def _next_task(view: View, service: Service, slot: int) -> Task:
@@ -88,11 +98,14 @@ def other_users(view: View, volume_set: VolumeSet, members: Collection[str]) -> 
             yield from ((service.spec.name, name) for name in volume_names(service, slot) if name in volume_set.volumes)
 
 
-def candidates(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
+def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> tuple[list[str], dict[str, str]]:
     """The other nodes that can take the volumes and all their tasks, the best first; and why the rest cannot."""
     nodes = [node for node in view.all(Node) if node.id != volume_set.node_id]
-    ranked, refused = rank_nodes(_next_tasks(view, volume_set), nodes, view.all(Task))
+    ranked, refused = rank_nodes(_next_tasks(view, volume_set, recovery=recovery), nodes, view.all(Task))
+    directory = locations.needed_directory(view, volume_set)
     for node in nodes:
+        if directory:
+            refused.setdefault(node.id, directory)
         if not has_peer_channel(node):
             refused.setdefault(node.id, "it runs an older release")
     for other in view.all(VolumeSet):
@@ -101,6 +114,49 @@ def candidates(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, 
                 refused.setdefault(node_id, reason.format(shared[0]))
     refused.pop(volume_set.node_id, None)
     return [node_id for node_id in ranked if node_id not in refused], refused
+
+
+def cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
+    """Why no task could start after a failover or a restore onto this node; empty if the tasks can."""
+    node = view.get(Node, node_id)
+    if node is None:
+        return "it has left the swarm"
+    ranked, refused = serving_nodes(view, volume_set)
+    # Volumes that move go on from a drained or unsuitable node by themselves.
+    tasks = _next_tasks(view, volume_set, recovery=True)
+    misplaced = [task for task in tasks if not meets(node, task.spec)]
+    must_leave = node.spec.availability == "drain" or (bool(misplaced) and node.spec.availability != "pause")
+    if ranked and must_leave and all(moves(task.labels) for task in tasks):
+        return ""
+    for task in misplaced:
+        service = view.get(Service, task.service_id)
+        assert service is not None
+        assert task.spec.placement is not None
+        unmet = [text for text in task.spec.placement.constraints if not satisfied(parse([text]), node)]
+        return (
+            f"it does not meet the constraints of service {service.spec.name}. Choose another node, or run docker "
+            f"service update -d --constraint-rm {shlex.quote(unmet[0])} {service.spec.name}"
+        )
+    if node_id in refused and node.spec.availability != "active":
+        return f"its availability is {node.spec.availability}. Run docker node update --availability active {node_id}"
+    return refused.get(node_id, "")
+
+
+def serving_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
+    """As `candidates`, for a failover or a restore: the set's own node counts too, and its present tasks do not."""
+    services = {service.id: service for service, _ in services_of(view, volume_set)}
+    tasks = _next_tasks(view, volume_set, recovery=True)
+    slots = {(task.service_id, task.slot) for task in tasks}
+    others = [task for task in view.all(Task) if (task.service_id, task.slot) not in slots]
+    wanted = [task for task in tasks if not _is_scaled_away(services[task.service_id], task.slot)]
+    ranked, refused = rank_nodes(wanted, view.all(Node), others)
+    if directory := locations.needed_directory(view, volume_set):
+        refused |= {node_id: directory for node_id in ranked if node_id != volume_set.node_id}
+    return [node_id for node_id in ranked if node_id not in refused], refused
+
+
+def _is_scaled_away(service: Service, slot: int) -> bool:
+    return slot in service.slots and bool(service.slots[slot].removed_at)
 
 
 def _occupied(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:

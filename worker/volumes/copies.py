@@ -101,7 +101,7 @@ class Copies:
             if (record := self._store.find(name)) is not None and record.generation != generation:
                 raise Conflict(
                     f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
-                    "Look at its content: shoald volume adopt makes it the service's data"
+                    "Look at its content: shoal volume adopt makes it the service's data"
                 )
 
     async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:

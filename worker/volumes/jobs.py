@@ -192,7 +192,7 @@ class Jobs:
             await self._copies.install(copy_id, complete, complete.taken_at, as_old=True)
             raise Conflict(
                 f"the standby copy on node {socket.gethostname()} has changed since it was made. It is kept under "
-                "other names, which shoald volume ls lists. Restore a backup, or examine the copy and adopt it"
+                "other names, which shoal volume ls lists. Restore a backup, or examine the copy and adopt it"
             )
 
     async def _install(self, order: TransferOrder, copy_id: str) -> None:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from contextlib import suppress
 from pathlib import Path
 
 from api.errors import Internal, ShoalError, Upstream
 from api.types.container import TASK_ID_LABEL
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
+from worker.engine.volumes.pruning import plain
 from worker.volumes import directories
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
@@ -70,6 +72,8 @@ class NodeVolumes:
             async with asyncio.timeout(SIZES_S):
                 for record in sorted(records, key=lambda each: each.anonymous) if sizes else ():
                     measured[record.name] = await self.local.size(record)
+        data = {record.name: self.local.store.data(record.name) for record in records if plain(record)}
+        empty = await asyncio.to_thread(_empty, data)
         writers: dict[str | None, list[str]] = {}
         for user in await self.local.users([record.name for record in records if record.holders]):
             for mount in user.mounts if TASK_ID_LABEL not in user.labels else ():
@@ -80,8 +84,19 @@ class NodeVolumes:
                 labels=record.all_labels,
                 size=measured.get(record.name, -1),
                 driver=record.driver,
+                empty=record.name in empty,
                 containers=len(record.holders),
                 writers=writers.get(record.name, []),
             )
             for record in records
         ]
+
+
+def _empty(data: dict[str, Path]) -> set[str]:
+    """The names of the volumes that have no files. One that cannot be read may have some."""
+    found = set()
+    for name, directory in data.items():
+        with suppress(OSError), os.scandir(directory) as entries:
+            if next(entries, None) is None:
+                found.add(name)
+    return found

@@ -38,7 +38,7 @@ class KnownRepositories:
         state = "is missing" if found is None else "is not the repository of the earlier backups"
         raise Conflict(
             f"backup repository {location} {state} on node {socket.gethostname()}. Check that its storage is mounted. "
-            "If the change is intended, run shoald volume backup once with --new-repository"
+            "If the change is intended, run shoal volume backup once with --new-repository"
         )
 
     async def remember(self, location: str, repository_id: str) -> None:

@@ -335,7 +335,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "volume.VolumeList": Fields("Volumes", Warnings=message),
     "volume.VolumeUsage": Fields("RefCount Size"),
     "volumeviews.BackupView": Fields(
-        "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked",
+        "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked Started",
         Error=message,
         Warning=message,
         CheckError=message,
@@ -343,10 +343,10 @@ FIELDS: Final[dict[str, Fields]] = {
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=message),
     "volumeviews.SwarmVolume": Fields(
-        "Name NodeID Node Driver Size Slots Writers Backup Standby Transfer", Status=message
+        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Standby Transfer", Status=message
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=message),
     "volumeviews.TransferView": Fields(
-        "ID Kind State Target Volumes Progress Source LostSince OldCopies", Message=message, Warning=message
+        "ID Kind State Target Volumes Progress Source LostSince OldCopies Slots", Message=message, Warning=message
     ),
 }

@@ -8,6 +8,7 @@ from typing import Protocol
 from aiohttp import web
 
 from api.server.http import Route, flag, read_json, reply, text
+from api.types.volumelocations import Locations
 from api.types.volumeviews import (
     BackupBody,
     PathsBody,
@@ -23,6 +24,10 @@ class SwarmVolumeBackend(Protocol):
     async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
 
     async def directories(self, body: PathsBody) -> SwarmVolumes: ...
+
+    async def locations(self, stack: str) -> Locations: ...
+
+    async def record_locations(self, body: Locations) -> Locations: ...
 
     async def move(self, body: TransferBody) -> TransferView: ...
 
@@ -48,6 +53,12 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     async def directories(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).directories(await read_json(request, PathsBody)))
 
+    async def locations(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).locations(text(request, "stack")))
+
+    async def record_locations(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).record_locations(await read_json(request, Locations)))
+
     async def move(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).move(await read_json(request, TransferBody)))
 
@@ -72,6 +83,8 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     return [
         Route("GET", "/swarm/volumes", volumes),
         Route("POST", "/swarm/volumes/directories", directories),
+        Route("GET", "/swarm/volumes/locations", locations),
+        Route("POST", "/swarm/volumes/locations", record_locations),
         Route("POST", "/swarm/volumes/move", move),
         Route("POST", "/swarm/volumes/failover", failover),
         Route("POST", "/swarm/volumes/adopt", adopt),

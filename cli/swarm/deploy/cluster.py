@@ -5,24 +5,31 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.client.client import Client
-from api.errors import NotSupported
+from api.errors import NotFound, NotSupported
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NodeSpec
 from api.types.swarm_views import NodeView
+from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import PathsBody, SwarmVolumes
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.placement import Cluster, changed_paths, volume_names
+from cli.swarm.deploy.sources import Cluster, changed_sources, is_path, mounts_of, project_paths, volume_names
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.services import tasks_of
 
 
 def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
     volumes = SwarmVolumes(volumes=[])
-    if any(volume_names(each.spec, 1) for each in stack.services):
+    specs = [each.spec for each in stack.services] + [
+        current[each.spec.name].spec for each in stack.services if each.spec.name in current
+    ]
+    if any(volume_names(spec, 1) for spec in specs):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
     paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
-    paths.update(*(pair for each in stack.services for pair in changed_paths(each.spec, current.get(each.spec.name))))
+    for service in stack.services:
+        paths.update(project_paths(service))
+        for pair in changed_sources(service.spec, current.get(service.spec.name)):
+            paths.update(filter(is_path, pair))
     directories = _directories(client, sorted(paths))
     return Cluster(
         this_node=this_node,
@@ -36,7 +43,16 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
             for name, each in current.items()
             if each.spec.task_template.container_spec.mounts
         },
+        locations=_locations(client, stack.name) if any(map(mounts_of, specs)) else {},
     )
+
+
+def _locations(client: Client, stack: str) -> dict[str, Location] | None:
+    try:
+        found = client.get("/swarm/volumes/locations", Locations, stack=stack)
+    except (NotFound, NotSupported):  # this daemon, or another manager, runs an earlier release
+        return None
+    return {location.name: location for location in found.locations}
 
 
 def _directories(client: Client, paths: list[str]) -> SwarmVolumes:

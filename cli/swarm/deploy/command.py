@@ -103,7 +103,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             deployment.notes += [
                 f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
             ]
-            changes = deployment.plan(stack, current, orphans if given.prune else [])
+            changes = deployment.plan(stack, current, orphans if given.prune else [], orphans=orphans)
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
 
 

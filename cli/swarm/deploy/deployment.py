@@ -14,9 +14,11 @@ from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupp
 from api.types.stacks import Result, RevisionBody
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
+from api.types.volumelocations import Location, Locations
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
+from cli.swarm.deploy import datachecks
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
 from cli.swarm.deploy.lock import Lock, history_of
@@ -76,13 +78,28 @@ class Deployment:
         self._client, self._name, self._lock, self._node_id, self._given = client, name, lock, node_id, given
         self.notes: list[str] = []
         """Printed together, before the plan."""
+        self._locations: list[Location] = []
+        """Those to which the services of the last plan refer."""
 
     def plan(
-        self, stack: Stack, current: Mapping[str, Deployed], removed: Sequence[str], removed_last: Sequence[str] = ()
+        self,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        removed: Sequence[str],
+        removed_last: Sequence[str] = (),
+        *,
+        orphans: Sequence[str] = (),
     ) -> Changes:
-        """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out."""
+        """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
+
+        `orphans`: the present services that are not in the file, whether they are removed or not.
+        """
         try:
-            self._place(Placer(stack, current, survey(self._client, stack, current, self._node_id)))
+            writers = datachecks.second_writers(stack, current, set(orphans) - set(removed))
+            writers += datachecks.order_handovers(stack, current)
+            if writers:
+                raise refusal(", because two services would write to the same data", writers)
+            self._place(stack, current, sorted({*orphans, *removed, *removed_last}))
             changes = Changes(self._client, stack, current, removed, removed_last)
             refusals = changes.check(show_values=self._given.show_values)
             self.notes += changes.notes
@@ -95,17 +112,20 @@ class Deployment:
             raise refusal("", refusals)
         return changes
 
-    def _place(self, placer: Placer) -> None:
-        placer.place()
+    def _place(self, stack: Stack, current: Mapping[str, Deployed], leaving: Sequence[str]) -> None:
+        cluster = survey(self._client, stack, current, self._node_id)
+        placer = Placer(stack, current, cluster)
+        self._locations = placer.place()
         self.notes += placer.notes
-        if placer.risks and not self._given.allow_empty_volumes:
+        risks = placer.risks + datachecks.risks(stack, current, cluster, leaving)
+        if risks and not self._given.allow_empty_volumes:
             raise refusal(
                 ", because these services might start without their data",
-                placer.risks,
+                risks,
                 "Among several copies, choose one with deploy.placement.constraints. For a path on shared storage, "
                 "set the label shoal.volumes: prefer. To deploy anyway, pass --allow-empty-volumes",
             )
-        self.notes += [f"{each} (ignored)" for each in placer.risks]
+        self.notes += [f"{each} (ignored)" for each in risks]
 
     def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
         """To earlier specs of the whole stack. `scaled`: see `revert.Present`."""
@@ -147,6 +167,9 @@ class Deployment:
 
     def _roll_out(self, changes: Changes) -> None:
         self._lock.confirm()
+        if self._locations:
+            body = Locations(stack=self._name, locations=self._locations)
+            retried(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
         changes.prepare()
         with Progress(sys.stdout) as display:
             rollout = Rollout(

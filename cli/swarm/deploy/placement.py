@@ -1,85 +1,80 @@
-"""Places services where their data is, because a Compose file assumes a single host. Pure.
+"""Finds the node on which each service's data is, because a Compose file assumes a single host. Pure.
 
-A service that already uses its volumes needs nothing: the label `shoal.volumes` keeps it with them. Any other one gets
-a constraint for the node that has its data. Services that share a volume are placed together.
+A service that already uses its volumes needs nothing: the label `shoal.volumes` keeps it with them. Any other one is
+tied to the node that has its data, and so are services that share a volume. The managers store that location, and the
+scheduler obeys it.
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume
-from api.types.objects import Node
-from api.types.swarm import Placement, ServiceSpec
+from api.types.mountsharing import is_adopted, volumes_of_all_replicas
+from api.types.swarm import ServiceSpec
+from api.types.volumelocations import Location
 from api.types.volumeviews import SwarmVolume
-from api.wire import constraints, templates
-from cli.swarm.deploy.model import VOLUMES, Stack, StackService
+from api.wire import constraints
+from cli.swarm.deploy.locations import Tie, constraints_of, present_node, refer, stored_location
+from cli.swarm.deploy.model import SCHEDULE, VOLUMES, Stack, StackService
+from cli.swarm.deploy.sources import Cluster, bound_paths, is_path, mounts_of, project_paths, volume_names, written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 _NOT_CURRENT: Final = ("old copy", "other data of")
-NODE_IS: Final = "node.id=="
-SLOTS_MAX: Final = 1000
-
-
-class Cluster(msgspec.Struct, frozen=True, kw_only=True):
-    this_node: str
-    nodes: dict[str, Node]
-    volumes: list[SwarmVolume]
-    """Of all nodes."""
-    unanswered: list[str] = []
-    """A message for each node that has not listed its volumes."""
-    directories: list[SwarmVolume] = []
-    """The paths of bind mounts that have data, on all nodes."""
-    unsearched: list[str] = []
-    """A message for each node that has not looked for them."""
-    homes: dict[str, set[str]] = {}
-    """By name, the nodes on which the stack's present services have their data."""
-
-
-def volume_names(spec: ServiceSpec, replicas: int) -> set[str]:
-    names = set()
-    for slot in range(1, min(max(replicas, 1), SLOTS_MAX) + 1):
-        known = templates.names(service_name=spec.name, labels=spec.labels, slot=slot)
-        for mount in filter(is_local_volume, spec.task_template.container_spec.mounts):
-            with contextlib.suppress(InvalidArgument):  # the manager refuses it
-                names.add(templates.expand(mount.source, known, "volume"))
-    return names
-
-
-def changed_paths(spec: ServiceSpec, current: Deployed | None) -> list[tuple[str, str]]:
-    """The old and the new source of each writable bind mount that gets another one."""
-    before = _written_paths(current.spec) if current is not None else {}
-    return [(before[key], path) for key, path in _written_paths(spec).items() if before.get(key, path) != path]
 
 
 class Placer:
     def __init__(self, stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> None:
         self._stack, self._current, self._cluster = stack, current, cluster
+        self._ties: dict[str, Tie] = {}
         self.notes: list[str] = []
         self.risks: list[str] = []
         """Why a service might start without its data."""
 
-    def place(self) -> None:
-        """Changes the specs of the stack's services."""
+    def place(self) -> list[Location]:
+        """Changes the specs of the stack's services. Returns the locations to which they refer."""
         for service in self._stack.services:
             if service.spec.mode.on_each_node and (service.needs_project or service.shared_volume):
                 self._note(service, f"each node has its own copy of {_need(service)}; check that its placement fits")
+            # Only the specs of a rollback have a location already. They do not show which paths are the project's.
+            location = stored_location(self._cluster, service.spec)
+            if location is not None and (location.shared or service.spec.labels.get(VOLUMES) != "prefer"):
+                self._ties[service.spec.name] = Tie(location.node_id, location.name, location.shared)
         for group in self._groups():
             self._place(group)
         for service in self._stack.services:
             for path in service.read_directories:
                 self._place_reader(service, path)
             self._check_replicas(service)
-            self._check_sources(service)
-            workers = [node for node in self._eligible([service]) if self._cluster.nodes[node].role != "manager"]
-            if workers and not service.spec.mode.on_each_node and any(map(_is_engine_socket, _binds(service.spec))):
-                self._note(service, "on a worker, the engine's socket shows only that node. Add node.role==manager")
+        return refer(self._stack, self._ties, self._current, self._cluster)
+
+    def _tie(self, service: StackService, node: str) -> None:
+        if service.spec.name in self._ties:
+            return
+        volumes = sorted(volume_names(service.spec, 1))
+        # A path keeps the volumes on its node. With `move`, the user says that other nodes have the directories too.
+        paths = [*project_paths(service), *([] if _moves(service) else service.directories)]
+        names = [*paths, service.shared_volume, *volumes, *service.directories, service.spec.name]
+        current = self._current.get(service.spec.name)
+        location = stored_location(self._cluster, current.spec) if current is not None else None
+        if location is not None and location.name in service.read_directories and not _moves(service):
+            names.insert(0, location.name)  # an unchanged deployment keeps the label that `_place_reader` has chosen
+        name = next(filter(None, names))
+        self._ties[service.spec.name] = Tie(node, name, is_path(name) or self._shares_data(service))
+
+    def _shares_data(self, service: StackService) -> bool:
+        """Whether all its tasks are meant to use one copy. A later `docker service scale` does not show that."""
+        spec = service.spec
+        if service.shared_volume or service.needs_project or service.directories or not written(spec):
+            return True
+        if spec.mode.is_job or SCHEDULE in spec.labels:
+            return True
+        for row in self._cluster.volumes:
+            if sum(slot.rpartition(".")[0] == spec.name for slot in row.slots) > 1:
+                return True
+        return replicas_of(spec, None) > 1 and not self._stack.is_rollback and len(self._homes(service)) < 2
 
     def _place_reader(self, service: StackService, path: str) -> None:
         """A node without the path would mount an empty directory."""
@@ -93,49 +88,47 @@ class Placer:
             return
         where, current = f"the directory {path} is on {self._names(nodes)}", self._current.get(service.spec.name)
         if len(nodes & allowed) == 1 and not service.spec.mode.on_each_node:
-            _constrain(service, *(nodes & allowed))
+            (node,) = nodes & allowed
+            self._ties[service.spec.name] = Tie(node, path, shared=True)
             self._note(service, f"runs only on node {self._names(nodes & allowed)}, for the directory {path}")
-        elif nodes & allowed or (current is not None and path in _binds(current.spec)):
+        elif nodes & allowed or (current is not None and path in bound_paths(current.spec)):
             self._note(service, f"{where}, and is empty on other nodes")
         else:
             self._risk([service], f"{where}, where the service cannot run")
 
-    def _check_sources(self, service: StackService) -> None:
-        current, cluster = self._current.get(service.spec.name), self._cluster
-        risks = list(service.risks)
-        used = volume_names(current.spec, replicas_of(current.spec, current)) if current is not None else set()
-        for name in sorted(self._volumes([service]) - used):
-            rows = [row for row in cluster.volumes if row.name == name]
-            if not rows and name in service.external_volumes:
-                risks.append(f"no node has the external volume {name}. Create it with docker volume create")
-            if _writes(service.spec, name):
-                risks += (
-                    f"container {each} on {row.node} still writes to volume {name}. Stop it first"
-                    for row in rows
-                    for each in row.writers
-                )
-        filled = {row.name for row in cluster.directories}
-        for old, new in changed_paths(service.spec, current):
-            if old in filled and new not in filled:
-                risks.append(f"its data is in {old}, but it would mount {new}, which is empty")
-        for text in risks:
-            self._risk([service], text)
-
     def _check_replicas(self, service: StackService) -> None:
-        """Under Compose, all replicas share a volume."""
+        """Under Compose, all replicas share a named volume, and each has its own anonymous ones."""
         spec, current = service.spec, self._current.get(service.spec.name)
-        mounts = filter(is_local_volume, spec.task_template.container_spec.mounts)
-        shared = next((each.source for each in mounts if not each.read_only and "{{" not in each.source), "")
-        if not shared or spec.mode.on_each_node or self._replicas(service) < 2 or len(self._eligible([service])) < 2:
+        mounts = volumes_of_all_replicas(mounts_of(spec))
+        if not mounts or spec.mode.on_each_node or self._replicas(service) < 2:
             return
-        homes = self._homes(service)
-        if current is not None and len(homes) == 1 and self._replicas(service) > replicas_of(current.spec, current):
+        grows = current is not None and self._replicas(service) > replicas_of(current.spec, current)
+        adopted = [mount for mount in mounts if is_adopted(mount)]
+        if grows and adopted:
             self._risk(
-                [service], f"volume {shared} is on {self._names(homes)}, and new replicas may run on other nodes"
+                [service],
+                f"volume {adopted[0].source} has {adopted[0].target} of the first replica, so new replicas need other "
+                "nodes, and start empty there. To share it, mount it as an external volume",
+            )
+            return
+        tie, allowed, homes = self._ties.get(spec.name), self._allowed([service]), self._homes(service)
+        if tie is None and len(allowed) == 1 and _is_protected(spec) and self._cluster.locations is not None:
+            self._tie(service, *allowed)  # otherwise the scheduler keeps new replicas off the volume
+        if len(allowed) < 2:
+            return
+        if tie is not None:
+            had_one_replica = current is not None and replicas_of(current.spec, current) == 1
+            if is_path(tie.name) or service.shared_volume or not (had_one_replica and _is_protected(spec)):
+                return
+            self._ties[spec.name] = replace(tie, shared=False)  # the file has never said that its replicas share it
+        volume = mounts[0].source
+        if grows and len(homes) == 1:
+            self._risk(
+                [service], f"volume {volume} is on {self._names(homes)}, and new replicas may run on other nodes"
             )
         else:
             self._note(
-                service, f"each node has its own volume {shared}. To share it, constrain the replicas to one node"
+                service, f"each node has its own volume {volume}. To share it, constrain the replicas to one node"
             )
 
     def _groups(self) -> list[list[StackService]]:
@@ -151,19 +144,23 @@ class Placer:
         copies = {name: self._copies(name, group) for name in sorted(self._volumes(group))}
         pinned = {node for each in group for node in self._pinned(each)}
         together = (len(group) > 1 and not all(map(_moves, group))) or any(each.needs_project for each in group)
-        if all(self._is_settled(each, copies) and (not together or _constraints(each.spec)) for each in group):
+        if all(self._is_settled(each, copies) and (not together or constraints_of(each.spec)) for each in group):
             for each in group:
                 if together and not self._pinned(each):
                     self._note(each, f"each node has its own copy of {_need(each)}; check that its placement fits")
-                for node in self._pinned(each) if together or _stays(each.spec) else ():
-                    _constrain(each, node)
+                # A location follows a volume that moves, which the constraint of an earlier release does not.
+                follows = _moves(each) and stored_location(self._cluster, self._current[each.spec.name].spec)
+                for node in self._pinned(each) if together or follows or _stays(each.spec) else ():
+                    self._tie(each, node)
             return
         reasons = {f"volume {name}": {row.node_id for row in rows} for name, rows in copies.items() if rows}
         searched = [path for each in group for path in self._new_directories(each)]
         reasons |= {f"the directory {path}": nodes for path in searched if (nodes := self._directory(path, group))}
         reasons |= {f"the present data of {each.spec.name}": self._homes(each) for each in group if self._homes(each)}
         if any(each.needs_project for each in group):
-            reasons["the project's directory"] = {self._cluster.this_node}
+            reasons["the project's directory"] = self._project_nodes(group)
+        if self._waits_for_lost_data(group, copies):
+            return
         missing = [name for name, rows in copies.items() if not rows]
         if missing and self._cluster.unanswered and not reasons:
             self._risk(
@@ -180,16 +177,64 @@ class Placer:
         if not node:
             return
         for each in group:
-            if self._eligible([each]) != {node} or (together and not _constraints(each.spec)):
-                _constrain(each, node)
+            if self._eligible([each]) != {node} or (together and not constraints_of(each.spec)):
+                self._tie(each, node)
                 self._note(each, f"runs only on node {self._names([node])}, for {next(iter(reasons), _need(each))}")
+            if each.needs_project and node != self._cluster.this_node:
+                self._check_other_project(each, node)
+
+    def _project_nodes(self, group: list[StackService]) -> set[str]:
+        """The project's files are on this node. But if services write to them, the deployment may come from another
+        manager than the one that has the data."""
+        this, eligible = self._cluster.this_node, self._eligible(group)
+        paths = {path for service in group for path in _written_project_paths(service)}
+        used = self._users_of(paths)
+        for service in group:
+            current = self._current.get(service.spec.name)
+            if current is not None and _written_sources(current.spec) & _written_sources(service.spec) and paths:
+                used.update(self._pinned(service))
+        used |= {location.node_id for name, location in (self._cluster.locations or {}).items() if name in paths}
+        filled = {row.node_id for row in self._cluster.directories if row.name in paths} & self._cluster.nodes.keys()
+        for nodes in (used & eligible, filled & eligible):
+            if nodes:
+                return {this} if this in nodes else nodes
+        return filled or {this}
+
+    def _check_other_project(self, service: StackService, node: str) -> None:
+        there = {row.name for row in self._cluster.directories if row.node_id == node}
+        here = {row.name for row in self._cluster.directories if row.node_id == self._cluster.this_node}
+        current, name = self._current.get(service.spec.name), self._names([node])
+        new = set(project_paths(service)) - (bound_paths(current.spec) if current is not None else set())
+        if missing := sorted((new & here) - there):
+            self._risk([service], f"its data is on {name}, which has no files in {missing[0]}. Deploy from {name}")
+        else:
+            self._note(service, f"mounts the project's paths of {name}, which has its data, and not those of this node")
+
+    def _waits_for_lost_data(self, group: list[StackService], copies: Mapping[str, Sequence[SwarmVolume]]) -> bool:
+        """Whether the group stays tied to a node that has left the swarm, because no other node has its data."""
+        nodes = self._cluster.nodes
+        for row in self._cluster.volumes:
+            is_lost = row.current and row.node_id not in nodes and row.name in copies and not copies[row.name]
+            if is_lost and any(_keeps_node(service.spec) for service in group):
+                text = f"waits, because volume {row.name} is on a node that has left the swarm. See shoal doctor"
+                for service in group:
+                    self._note(service, text)
+                    if self._cluster.locations is not None:
+                        self._tie(service, row.node_id)
+                return True
+        filled = {row.name for row in self._cluster.directories}
+        for service in group:
+            node = present_node(self._cluster, service, self._current.get(service.spec.name))
+            paths = [path for path in (*service.directories, *_written_project_paths(service)) if path not in filled]
+            if node and node not in nodes and paths:
+                self._risk([service], f"the directory {paths[0]} was on a node that has left the swarm")
+        return False
 
     def _new_directories(self, service: StackService) -> list[str]:
         """Those that it has not run with. With `prefer`, the user says that they are shared storage."""
         current, has_run = self._current.get(service.spec.name), self._cluster.homes.get(service.spec.name)
-        used = _binds(current.spec) if current is not None and has_run else set()
-        tied = service.spec.labels.get(VOLUMES) in ("stay", "move")
-        return [path for path in service.directories if tied and path not in used]
+        used = bound_paths(current.spec) if current is not None and has_run else set()
+        return [path for path in service.directories if _keeps_node(service.spec) and path not in used]
 
     def _directory(self, path: str, group: list[StackService]) -> set[str]:
         """The nodes on which it has data. One that already has these services, or another user, counts first."""
@@ -197,7 +242,7 @@ class Placer:
         return nodes & self._users_of({path}).union(*map(self._homes, group)) or nodes
 
     def _users_of(self, paths: set[str]) -> set[str]:
-        users = (name for name, each in self._current.items() if _binds(each.spec) & paths)
+        users = (name for name, each in self._current.items() if bound_paths(each.spec) & paths)
         return {node for name in users for node in self._cluster.homes.get(name, ())}
 
     def _choose(self, group: list[StackService], reasons: Mapping[str, set[str]]) -> str:
@@ -236,7 +281,7 @@ class Placer:
         rows = [row for row in self._cluster.volumes if row.name == name and not row.status.startswith(_NOT_CURRENT)]
         rows = [row for row in rows if row.node_id in self._cluster.nodes]
         own = [row for row in rows if any(_uses(each, row) for each in group)]
-        chosen = own or [row for row in rows if row.slots] or rows
+        chosen = own or [row for row in rows if row.slots] or [row for row in rows if row.current] or rows
         if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
             self._note(group[0], f"volume {name} also exists on {self._names(unused)}, where no service uses it")
         return chosen
@@ -248,25 +293,29 @@ class Placer:
         directories = (self._directory(path, [service]) for path in self._new_directories(service))
         return (
             bool(homes)
+            and (not _written_project_paths(service) or bool(homes & self._eligible([service])))
             and all(nodes <= homes for nodes in directories)
             and all(any(_uses(service, row) for row in rows) for rows in existing)
         )
 
     def _homes(self, service: StackService) -> set[str]:
         """The nodes that its tasks cannot leave."""
-        tied = service.spec.labels.get(VOLUMES) in ("stay", "move")
-        return self._cluster.homes.get(service.spec.name, set()) if tied else set()
+        return self._cluster.homes.get(service.spec.name, set()) if _keeps_node(service.spec) else set()
 
     def _pinned(self, service: StackService) -> list[str]:
         """By an earlier deployment."""
-        current = self._current.get(service.spec.name)
-        before = [each for each in _constraints(current.spec) if each.startswith(NODE_IS)] if current else []
-        nodes = (each.removeprefix(NODE_IS) for each in before if each not in _constraints(service.spec))
-        return [node for node in nodes if node in self._eligible([service])]
+        node = present_node(self._cluster, service, self._current.get(service.spec.name))
+        return [node] if node in self._eligible([service]) else []
 
-    def _eligible(self, group: Iterable[StackService]) -> set[str]:
-        wanted = constraints.parse(text for each in group for text in _constraints(each.spec))
+    def _allowed(self, group: Iterable[StackService]) -> set[str]:
+        """By the constraints in the file."""
+        wanted = constraints.parse(text for each in group for text in constraints_of(each.spec))
         return {node.id for node in self._cluster.nodes.values() if constraints.satisfied(wanted, node)}
+
+    def _eligible(self, group: Sequence[StackService]) -> set[str]:
+        """By the constraints, and by the ties so far."""
+        ties = (self._ties.get(service.spec.name) for service in group)
+        return self._allowed(group).intersection(*({tie.node} for tie in ties if tie is not None))
 
     def _is_active(self, node: str) -> bool:
         return self._cluster.nodes[node].spec.availability == "active"
@@ -300,10 +349,6 @@ def _uses(service: StackService, row: SwarmVolume) -> bool:
     return any(slot.partition(".")[0] == service.spec.name for slot in row.slots)
 
 
-def _is_engine_socket(path: str) -> bool:
-    return path.endswith(("/docker.sock", "/shoal.sock"))
-
-
 def _moves(service: StackService) -> bool:
     return service.spec.labels.get(VOLUMES) == "move"
 
@@ -312,25 +357,18 @@ def _stays(spec: ServiceSpec) -> bool:
     return spec.labels.get(VOLUMES, "stay") == "stay"
 
 
-def _binds(spec: ServiceSpec) -> set[str]:
-    return {mount.source for mount in spec.task_template.container_spec.mounts if mount.type == "bind"}
+def _keeps_node(spec: ServiceSpec) -> bool:
+    return spec.labels.get(VOLUMES) in ("stay", "move")
 
 
-def _written_paths(spec: ServiceSpec) -> dict[str, str]:
-    """By path in the container."""
-    mounts = spec.task_template.container_spec.mounts
-    return {each.target: each.source for each in mounts if each.type == "bind" and not each.read_only}
+def _is_protected(spec: ServiceSpec) -> bool:
+    return spec.labels.get(VOLUMES) == "move" or "shoal.backup" in spec.labels
 
 
-def _writes(spec: ServiceSpec, volume: str) -> bool:
-    return any(each.source == volume and not each.read_only for each in spec.task_template.container_spec.mounts)
+def _written_sources(spec: ServiceSpec) -> set[str]:
+    return set(written(spec).values())
 
 
-def _constraints(spec: ServiceSpec) -> list[str]:
-    return (spec.task_template.placement or Placement()).constraints
-
-
-def _constrain(service: StackService, node: str) -> None:
-    task = service.spec.task_template
-    placement = replace(task.placement or Placement(), constraints=[*_constraints(service.spec), NODE_IS + node])
-    service.spec = replace(service.spec, task_template=replace(task, placement=placement))
+def _written_project_paths(service: StackService) -> list[str]:
+    read_only = {mount.source for mount in mounts_of(service.spec) if mount.read_only}
+    return [path for path in project_paths(service) if path not in read_only - _written_sources(service.spec)]

@@ -14,14 +14,16 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
-from api.types.mountsharing import is_persistent
+from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import RevisionView, StackHistory
-from api.types.swarm import NODE_NETWORKS, Mount, Placement, ServiceSpec
+from api.types.swarm import NODE_NETWORKS, Placement, ServiceSpec
+from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import httplabels
-from cli.swarm.deploy.model import AFTER, ANONYMOUS, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
-from cli.swarm.deploy.placement import NODE_IS
+from cli.swarm.deploy.locations import constraints_of
+from cli.swarm.deploy.model import AFTER, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
 from cli.swarm.deploy.selection import only
+from cli.swarm.deploy.sources import mounts_of, written
 
 _COUNTED_BY_THE_SWARM: Final = {"shoal.scale", SCHEDULE}
 
@@ -99,8 +101,11 @@ class Revert:
 
     def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
         spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
-        if now is None:
-            return spec
+        if now is None:  # it may have been renamed since
+            data = set(written(spec).values())
+            heirs = (other for other in self._present.specs.values() if data & set(written(other).values()))
+            heir = next(heirs, None)
+            return spec if heir is None else _in_place_of(spec, heir)
         keeps_count = spec.name in self._present.scaled or _COUNTED_BY_THE_SWARM & spec.labels.keys()
         mode = now.mode if keeps_count and now.mode.name == spec.mode.name else spec.mode
         task = replace(spec.task_template, force_update=now.task_template.force_update)
@@ -164,30 +169,33 @@ def _service(spec: ServiceSpec, after: list[str]) -> StackService:
 def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
     """The data may have moved since, and the earlier spec may be one that did not keep it."""
     if VOLUMES not in now.labels:
-        return spec
+        uses_data = LOCATION_LABEL in now.labels and any(map(is_persistent, mounts_of(spec)))
+        return _in_place_of(spec, now) if uses_data else spec
     task, container = spec.task_template, spec.task_template.container_spec
     named = {each.target for each in container.mounts if each.source or each.type != "volume"}
-    kept = {each.target: each for each in now.task_template.container_spec.mounts if _is_kept(each)}
+    kept = {each.target: each for each in now.task_template.container_spec.mounts if is_anonymous(each)}
     kept = {target: each for target, each in kept.items() if target not in named}
     mounts = [*(each for each in container.mounts if each.target not in kept), *kept.values()]
     if not any(map(is_persistent, mounts)):
         return spec
-    constraints = [each for each in _constraints(spec) if not each.startswith(NODE_IS)]
-    constraints += [each for each in _constraints(now) if each.startswith(NODE_IS)]
     task = replace(task, container_spec=replace(container, mounts=mounts))
-    if sorted(constraints) != sorted(_constraints(spec)):
-        task = replace(task, placement=replace(task.placement or Placement(), constraints=constraints))
     spec = replace(spec, labels=spec.labels | {VOLUMES: now.labels[VOLUMES]}, task_template=task)
+    spec = _in_place_of(spec, now)
     # Two tasks must not write to a volume that the earlier spec did not have.
     return replace(spec, update_config=now.update_config, rollback_config=now.rollback_config) if kept else spec
 
 
-def _is_kept(mount: Mount) -> bool:
-    return mount.volume_options is not None and ANONYMOUS in mount.volume_options.labels
-
-
-def _constraints(spec: ServiceSpec) -> list[str]:
-    return (spec.task_template.placement or Placement()).constraints
+def _in_place_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
+    """The earlier spec, tied to its data as the present one is: by a location, or by a constraint."""
+    constraints = [text for text in constraints_of(spec) if not text.startswith(NODE_IS)]
+    constraints += [text for text in constraints_of(now) if text.startswith(NODE_IS)]
+    task = spec.task_template
+    if sorted(constraints) != sorted(constraints_of(spec)):
+        task = replace(task, placement=replace(task.placement or Placement(), constraints=constraints))
+    labels = {name: value for name, value in spec.labels.items() if name != LOCATION_LABEL}
+    if LOCATION_LABEL in now.labels:
+        labels[LOCATION_LABEL] = now.labels[LOCATION_LABEL]
+    return replace(spec, labels=labels, task_template=task)
 
 
 def _after(spec: ServiceSpec) -> list[str]:

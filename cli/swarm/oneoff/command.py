@@ -1,4 +1,4 @@
-"""The command line of `shoald run`, and the life of its temporary service."""
+"""The command line of `shoal run`, and the life of its temporary service."""
 
 from __future__ import annotations
 

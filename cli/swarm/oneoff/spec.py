@@ -16,6 +16,7 @@ from api.types.swarm import (
     ServiceMode,
     ServiceSpec,
 )
+from api.types.volumelocations import LOCATION_LABEL
 from api.wire import runoptions, secretenv
 from cli.swarm.deploy.model import ONE_OFF, STACK
 
@@ -74,6 +75,8 @@ def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: st
         for name, value in service.labels.items()
         if name.startswith((runoptions.PREFIX, secretenv.PREFIX)) and name not in overridden
     }
+    if not node_id and LOCATION_LABEL in service.labels:
+        inherited[LOCATION_LABEL] = service.labels[LOCATION_LABEL]
     ending = f"-run-{suffix}"
     return ServiceSpec(
         name=service.name[: NAME_MAX - len(ending)] + ending,

@@ -188,7 +188,7 @@ class Operator:
         lost, standby = self.node, self.other
         self.lab.power_off(lost)
         self.deploy({name: value for name, value in self.labels.items() if name != "shoal.volumes.standby"})
-        self.until(lambda: "shoald volume failover" in self.writer.problems(), "the node to be down")
+        self.until(lambda: "shoal volume failover" in self.writer.problems(), "the node to be down")
         assert copies(self.lab, standby)
         self.writer.ok("failover", SERVICE)
         self.lab.start(lost)

@@ -136,7 +136,7 @@ def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     writer.until(lambda: writer.row()["Standby"]["Time"] > taken, "a refresh")
     assert "--force" in writer.refused("failover", "standby")
     lab.partition([source], [host for host in ("m1", "m2", "m3", "w1", "w2") if host != source])
-    writer.until(lambda: "shoald volume failover standby" in writer.problems(), "the hint")
+    writer.until(lambda: "shoal volume failover standby" in writer.problems(), "the hint")
     assert "writes of the last" in writer.ok("failover", "standby")
     target = writer.running(other(source))
     assert writer.lines(target) >= before

@@ -116,7 +116,7 @@ def test_a_task_does_not_start_empty_when_its_node_is_removed(swarm):
     swarm.lose_node(home, power=True)
     swarm.remove_node(home)
     swarm.wait(60)
-    assert "has left the swarm. Join the node again, or run shoald volume failover web" in problems(swarm)
+    assert "has left the swarm. Join the node again, or run shoal volume failover web" in problems(swarm)
     swarm.request("failover")
     swarm.wait(30)
     (new,) = swarm.nodes()
@@ -173,7 +173,7 @@ def test_backups_follow_the_schedule_and_the_volume_and_failures_are_problems(sw
     swarm.disks[second].full = True
     swarm.wait(3600)
     assert swarm.backups[-1] == ("web.1", second)
-    assert "The backup of web.1 failed: full; the last backup is" in problems(swarm)
+    assert "The backup of web.1 failed: the last backup is 60 min old; full" in problems(swarm)
     swarm.disks[second].backup_error = "failed to open s3:https://key:ab/cd@host/bucket"
     swarm.wait(600)
     assert "failed to open s3:https://<hidden>@host/bucket" in problems(swarm)

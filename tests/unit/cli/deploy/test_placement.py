@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+from msgspec.structs import replace
+
 from api.types.objects import Node, NodeDescription
-from api.types.swarm import NodeSpec, ServiceSpec
+from api.types.swarm import NodeSpec
+from api.types.volumelocations import LOCATION_LABEL, Location
 from api.types.volumeviews import SwarmVolume
-from cli.swarm.deploy.model import Stack, Workstation
-from cli.swarm.deploy.placement import Cluster, Placer
+from cli.swarm.deploy import datachecks
+from cli.swarm.deploy.model import ANONYMOUS, Stack, Workstation
+from cli.swarm.deploy.placement import Placer
+from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed
 
@@ -42,21 +48,33 @@ def copy(name: str, node: str, *slots: str, status: str = "") -> SwarmVolume:
     return SwarmVolume(name=name, node_id=node, node=node, slots=list(slots), status=status)
 
 
-def placed(
-    services: dict[str, Any], *volumes: SwarmVolume, before: dict[str, Any] | None = None, **facts: Any
-) -> dict[str, str] | list[str]:
-    """The node to which each service is constrained, or else the risks."""
+def present(services: dict[str, Any] | Stack | None) -> dict[str, Deployed]:
+    stack = stack_of(services) if isinstance(services, dict) else services
+    return {each.spec.name: Deployed("id", 1, each.spec) for each in stack.services} if stack else {}
+
+
+def plan(
+    stack: Stack, *volumes: SwarmVolume, before: dict[str, Any] | Stack | None = None, **facts: Any
+) -> tuple[dict[str, Location], list[str]]:
+    """The locations by name, and the risks."""
+    cluster, current = Cluster(**{"this_node": "m1", "nodes": NODES, "volumes": list(volumes)} | facts), present(before)
+    placer = Placer(stack, current, cluster)
+    locations = {location.name: location for location in placer.place()}
+    leaving = current.keys() - {each.spec.name for each in stack.services}
+    return locations, placer.risks + datachecks.risks(stack, current, cluster, leaving)
+
+
+def placed(services: dict[str, Any], *volumes: SwarmVolume, **facts: Any) -> dict[str, str] | list[str]:
+    """The node to which each service is tied, or else the risks."""
     stack = stack_of(services)
-    specs: list[ServiceSpec] = [each.spec for each in stack_of(before).services] if before else []
-    cluster = Cluster(this_node="m1", nodes=NODES, volumes=list(volumes), **facts)
-    placer = Placer(stack, {spec.name: Deployed("id", 1, spec) for spec in specs}, cluster)
-    placer.place()
-    return placer.risks or {
-        each.spec.name: text.removeprefix("node.id==")
-        for each in stack.services
-        for text in each.spec.task_template.placement.constraints
-        if text.startswith("node.id==")
-    }
+    locations, risks = plan(stack, *volumes, **facts)
+    assert constraints(stack) == constraints(stack_of(services)), "a deployment writes no constraint"
+    labels = {each.spec.name: each.spec.labels.get(LOCATION_LABEL) for each in stack.services}
+    return risks or {name: locations[label].node_id for name, label in labels.items() if label}
+
+
+def constraints(stack: Stack) -> dict[str, list[str]]:
+    return {each.spec.name: each.spec.task_template.placement.constraints for each in stack.services}
 
 
 def test_a_new_service_goes_to_its_volume() -> None:
@@ -106,7 +124,7 @@ def test_services_that_share_a_volume_go_together() -> None:
     assert placed({"a": mounting("x"), "b": mounting("x", on="node.hostname==w2")}) == {"s_a": "w2"}
 
 
-def test_services_that_move_a_shared_volume_keep_no_constraint() -> None:
+def test_services_that_move_a_shared_volume_are_tied_only_to_data_that_exists() -> None:
     moving = mounting("x")
     moving["deploy"]["labels"] = {"shoal.volumes": "move"}
     services, homes = {"a": moving, "b": moving}, {"s_a": {"w2"}, "s_b": {"w2"}}
@@ -135,14 +153,6 @@ def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
     other = {"before": {"app": mounting("/srv/other")}, "directories": both}
     assert placed(app, homes={"s_app": {"w1"}}, **other) == {}
     assert "the present data of s_app is on m1" in placed(app, homes={"s_app": {"m1"}}, **other)[0]
-
-
-def test_the_socket_of_a_worker_gets_a_warning() -> None:
-    socket = "/var/run/docker.sock"
-    stack = stack_of({"any": mounting(socket), "manager": mounting(socket, on="node.role==manager")})
-    placer = Placer(stack, {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
-    placer.place()
-    assert [note.partition(":")[0] for note in placer.notes] == ["s_any"]
 
 
 def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
@@ -178,3 +188,122 @@ def test_a_bind_mount_does_not_change_to_an_empty_path() -> None:
     facts = {"before": {"db": before}, "homes": {"s_db": {"m1"}}}
     assert "data is in /p/1/data" in placed({"db": after}, directories=[copy("/p/1/data", "m1")], **facts)[0]
     assert placed({"db": after}, directories=[copy("/p/2/data", "m1")], **facts) == {"s_db": "m1"}
+
+
+MOVE = {"shoal.volumes": "move"}
+
+
+@pytest.mark.parametrize(
+    ("services", "facts"),
+    [
+        ({"db": mounting("v")}, {}),
+        ({"db": mounting("v", labels=MOVE)}, {}),
+        ({"a": mounting("v"), "b": mounting("v")}, {}),
+        ({"db": mounting("/p/data")}, {}),
+        ({"db": mounting("/srv/data")}, {}),
+        ({"db": reading("/media")}, {"directories": [copy("/media", "m1")]}),
+    ],
+)
+def test_an_unchanged_deployment_changes_neither_specs_nor_locations(services, facts) -> None:
+    first, second = stack_of(services), stack_of(services)
+    locations, _ = plan(first, copy("v", "m1"), **facts)
+    homes = {each.spec.name: {"m1"} for each in first.services}
+    volume = copy("v", "m1", *(f"{name}.1" for name in homes))
+    again, risks = plan(second, volume, before=first, homes=homes, locations=locations, **facts)
+    assert locations
+    assert (again, risks) == ({name: replace(each, replaces="m1") for name, each in locations.items()}, [])
+    assert [each.spec for each in second.services] == [each.spec for each in first.services]
+
+
+def test_only_data_that_the_file_shares_is_for_all_replicas() -> None:
+    def shared(services) -> bool:
+        return plan(stack_of(services), copy("v", "w1"))[0]["v"].shared
+
+    assert not shared({"db": mounting("v", labels=MOVE)})
+    assert shared({"web": mounting("v", replicas=2)})
+    assert shared({"web": mounting("v"), "worker": mounting("v")})
+    assert shared({"web": mounting("v", replicas=2, on="node.hostname==w1", labels=MOVE)})
+
+
+def test_managers_of_an_earlier_release_get_a_constraint() -> None:
+    stack = stack_of({"db": mounting("v")})
+    assert plan(stack, copy("v", "w2"), locations=None) == ({}, [])
+    assert constraints(stack) == {"s_db": ["node.id==w2"]}
+
+
+def test_a_task_that_has_ended_keeps_an_earlier_constraint_until_its_image_changes() -> None:
+    before = {"seed": mounting("v", on="node.id==w1", restart="no")}
+    for image, expected in (("app", ["node.id==w1"]), ("app:2", [])):
+        stack = stack_of({"seed": mounting("v", restart="no", image=image)})
+        plan(stack, copy("v", "w1", "s_seed.1"), before=before, homes={"s_seed": {"w1"}})
+        assert constraints(stack) == {"s_seed": expected}
+
+
+def test_a_deployment_from_another_manager_leaves_a_project_directory_where_it_is() -> None:
+    db, both = {"db": mounting("/p/data")}, [copy("/p/data", "m1"), copy("/p/data", "w1")]
+    running = {"this_node": "w1", "before": {"db": mounting("/p/data", on="node.id==m1")}, "homes": {"s_db": {"m1"}}}
+    assert placed(db, directories=both, **running) == {"s_db": "m1"}
+    assert placed({"renamed": db["db"]}, directories=both, **running) == {"s_renamed": "m1"}
+    assert placed(db, this_node="w1", directories=both[:1]) == {"s_db": "m1"}, "after docker stack rm"
+    elsewhere = {"db": mounting("/p/data", on="node.hostname==w1")}
+    assert "constraints exclude" in placed(elsewhere, directories=both[:1], **running)[0]
+    assert placed(elsewhere, directories=both, **running) == {}, "the user has copied it"
+    more = {"db": mounting("/p/data", "/p/conf")}
+    assert "no files in /p/conf" in placed(more, directories=[*both, copy("/p/conf", "w1")], **running)[0]
+
+
+def test_data_on_a_node_that_has_left_is_not_replaced_by_an_empty_copy() -> None:
+    services = {"web": mounting("v"), "worker": mounting("v")}
+    lost = replace(copy("v", "gone", "s_web.1", "s_worker.1"), current=True)
+    assert placed(services, lost, before=services) == {"s_web": "gone", "s_worker": "gone"}
+    before = {"app": mounting("/srv/app", on="node.id==gone")}
+    assert "has left the swarm" in placed({"app": mounting("/srv/app")}, before=before)[0]
+
+
+def test_a_renamed_volume_is_refused() -> None:
+    after = mounting("data")
+    after["volumes"][0]["source"] = "pgdata"
+    facts, old = {"before": {"db": mounting("data")}, "homes": {"s_db": {"w1"}}}, copy("data", "w1", "s_db.1")
+    refusal = "s_db: its data is in volume data, but it would mount volume pgdata, which is empty"
+    assert placed({"db": after}, old, **facts) == [refusal]
+    assert placed({"db": after}, old, copy("pgdata", "w1"), **facts) == {"s_db": "w1"}
+
+
+def anonymous(name: str, **keys: Any) -> dict[str, Any]:
+    """As `anonymous.keep` leaves it."""
+    service = mounting(name, **keys)
+    service["volumes"][0] |= {"target": "/data", "volume": {"labels": {ANONYMOUS: "/data"}}}
+    return service
+
+
+def test_a_renamed_service_does_not_lose_its_anonymous_volume() -> None:
+    before, data = {"db": anonymous("s_db-{{.Task.Slot}}")}, copy("s_db-1", "w1", "s_db.1")
+    assert "s_db has /data in the volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
+    assert placed({"cache": anonymous("s_cache-1", image="other")}, data, before=before) == {}
+
+
+def test_an_adopted_volume_gets_no_second_replica() -> None:
+    facts = {"before": {"app": anonymous("0f3a", on="node.id==w1")}, "homes": {"s_app": {"w1"}}}
+    (risk,) = placed({"app": anonymous("0f3a", replicas=3)}, copy("0f3a", "w1", "s_app.1"), **facts)
+    assert "has /data of the first replica" in risk
+
+
+def test_a_rollback_to_a_volume_that_was_pruned_is_refused() -> None:
+    stack = stack_of({"db": mounting("dbvol")})
+    stack.is_rollback = True
+    assert plan(stack, copy("pgvol", "w1", "s_pg.1"))[1] == ["s_db: no node has its volume dbvol any more"]
+
+
+def test_a_service_that_has_left_the_file_must_not_keep_writing() -> None:
+    renamed, current = stack_of({"pg": mounting("v")}), present({"db": mounting("v")})
+    assert "s_db is not in the file, and still writes" in datachecks.second_writers(renamed, current, ["s_db"])[0]
+    assert not datachecks.second_writers(renamed, present({"db": mounting("v", replicas=0)}), ["s_db"])
+    assert not datachecks.second_writers(renamed, present({"db": mounting("v"), "pg": mounting("v")}), ["s_db"])
+
+
+def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:
+    current = present({"a": mounting("x"), "b": mounting("y")})
+    stack = stack_of({"a": mounting("y"), "b": mounting("z")})
+    assert datachecks.order_handovers(stack, current) == []
+    assert [(each.spec.name, each.after) for each in stack.services] == [("s_b", []), ("s_a", ["s_b"])]
+    assert len(datachecks.order_handovers(stack_of({"a": mounting("y"), "b": mounting("x")}), current)) == 2

@@ -10,6 +10,7 @@ import pytest
 from api.errors import NotFound
 from api.types.stacks import Result, RevisionView
 from api.types.swarm import ServiceSpec
+from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID
 from cli.swarm.deploy.revert import Present, Revert, target_of
 
@@ -94,3 +95,12 @@ def test_a_replica_count_that_a_user_has_set_since_is_kept() -> None:
     earlier, now = ([spec("web", Mode={"Replicated": {"Replicas": count}})] for count in (2, 9))
     assert deployed(revert(earlier, now)) == ["s_web"]
     assert deployed(revert(earlier, now, scaled={"s_web"})) == []
+
+
+@pytest.mark.parametrize("name", ["db", "renamed"])
+def test_an_earlier_constraint_does_not_return_once_the_data_has_a_location(name: str) -> None:
+    labels = {"shoal.volumes": "move"}
+    earlier = spec("db", task={"Placement": {"Constraints": ["node.id==a"]}}, mounts=[DATA], Labels=labels)
+    now = spec(name, "new", mounts=[DATA], Labels=labels | {LOCATION_LABEL: "data"})
+    (service,) = revert([earlier], [now]).stack.services
+    assert (service.spec.task_template.placement.constraints, service.spec.labels) == ([], now.labels)

@@ -1,0 +1,47 @@
+"""Where the data of a stack is: the stored record, and the bodies of `/swarm/volumes/locations`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.base import Api, Record
+from api.types.objects import Meta
+
+LOCATIONS_LEVEL: Final = 5
+"""The first level whose managers store locations, and schedule tasks by them."""
+LOCATION_LABEL: Final = "com.docker.stack.data"
+"""On a service: the name of the location to which it refers, within its stack."""
+NODE_IS: Final = "node.id=="
+"""Begins the constraint by which releases up to 0.3.1 tied a service to its data."""
+
+
+class DataLocation(Record, frozen=True, kw_only=True):
+    """The node with the current copy of a volume or a directory. It changes together with the volume's `VolumeSet`."""
+
+    id: str
+    meta: Meta = Meta()
+    stack: str
+    name: str
+    """The volume's name, or the path of a directory, which also keeps the services' volumes on the node."""
+    node_id: str
+    shared: bool = False
+    """All replicas of the services that refer to it use this copy. Otherwise it is the data of the first replica."""
+
+
+class Location(Api, kw_only=True):
+    """The fields are those of `DataLocation`."""
+
+    name: str
+    node_id: str
+    shared: bool = False
+    replaces: str = ""
+    """In a request: the node that the client has read. If the data has moved since, the record keeps its node."""
+
+
+class Locations(Api, kw_only=True):
+    stack: str = ""
+    locations: list[Location] = []
+
+
+def location_id(stack: str, name: str) -> str:
+    return f"{stack} {name}"

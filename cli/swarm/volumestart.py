@@ -1,0 +1,67 @@
+"""Waits for a service's tasks after its volumes have changed their node, or were replaced."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from api.client.client import Client
+from api.errors import NotFound
+from api.types.swarm_views import ServiceView, TaskView
+from api.types.volumeviews import TransferView
+from cli.output import printable, program
+from cli.progress import waiting
+from cli.swarm.connection import service_path
+from cli.swarm.deploy.progress import reason
+from cli.swarm.deploy.retry import retried
+from cli.swarm.services import tasks_of
+
+POLL_S: Final = 0.2
+UNSCHEDULABLE_S: Final = 20.0
+START_S: Final = 600.0
+"""A database may have to replay its log before it is healthy."""
+FAILURES_MAX: Final = 3
+_FAILED: Final = ("failed", "rejected")
+_MOVING: Final = "waiting for the move"
+"""Begins the reason of a task whose volumes go on to a node that suits it."""
+
+
+def start_failure(client: Client, service: str, transfer: TransferView) -> str:
+    """Returns once the service's tasks on these volumes run. Otherwise returns why one of them does not."""
+    try:
+        view = retried(lambda: client.get(service_path(service), ServiceView))
+    except NotFound:
+        return ""  # restored for a service that is deployed later
+    name, began = view.spec["Name"], time.monotonic()
+    earlier = {task.id for task in retried(lambda: tasks_of(client, view.id)) if task.status.state in _FAILED}
+    with waiting(f"starting {name}"):
+        while True:
+            tasks = [task for task in retried(lambda: tasks_of(client, view.id)) if task.desired_state != "remove"]
+            # A manager of an earlier release does not name the slots.
+            tasks = [task for task in tasks if not transfer.slots or f"{name}.{task.slot}" in transfer.slots]
+            newest = {task.slot: task for task in tasks}
+            late = [task for task in newest.values() if not _has_started(task)]
+            if not late:
+                return ""
+            failed = [task for task in tasks if task.status.state in _FAILED and task.id not in earlier]
+            if len(failed) >= FAILURES_MAX:
+                return _text(name, failed[-1])
+            waited = time.monotonic() - began
+            for task in late:
+                if waited > START_S or (waited > UNSCHEDULABLE_S and _is_stuck(task)):
+                    return _text(name, task)
+            time.sleep(POLL_S)
+
+
+def _has_started(task: TaskView) -> bool:
+    return task.status.state == "complete" or task.status.state == task.desired_state == "running"
+
+
+def _is_stuck(task: TaskView) -> bool:
+    if task.status.state == "pending":
+        return bool(task.status.err) and not (task.status.err or "").startswith(_MOVING)
+    return task.desired_state == "shutdown"  # and the slot has got no other task
+
+
+def _text(service: str, task: TaskView) -> str:
+    return printable(f"{service}.{task.slot} does not run: {reason(task)}. See {program} status {service}")

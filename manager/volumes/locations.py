@@ -1,0 +1,141 @@
+"""Stores the locations of data, and keeps them and their services with a volume that changes its node. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from api.types.mountsharing import is_system_path
+from api.types.objects import Node, Service, Task, TaskState
+from api.types.stacks import STACK_LABEL, StackRevision
+from api.types.swarm import ServiceSpec, TaskSpec
+from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Locations, location_id
+from api.types.volumesets import VolumeSet
+from base.clock import NS
+from manager.labels import revisions
+from manager.labels.definitions import is_pinned
+from manager.labels.locations import location_of
+from manager.labels.volumelabels import volume_names
+from manager.orchestrator.restart import runs_once
+from manager.spec.specequal import specs_equal
+from manager.store.view import View
+from manager.volumes.membership import may_run, services_of
+
+LOCATIONS_MAX: Final = 200
+"""In one request."""
+NAME_MAX: Final = 4096
+UNUSED_NS: Final = 7 * 24 * 3600 * NS
+"""A location to which no service refers is kept this long after its last deployment."""
+
+
+def recorded(view: View, request: Locations) -> list[DataLocation]:
+    """The records for what a deployment has found. Raises InvalidArgument."""
+    if not 0 < len(request.stack) <= NAME_MAX or len(request.locations) > LOCATIONS_MAX:
+        raise InvalidArgument(f"a request needs a stack's name, and can have up to {LOCATIONS_MAX} locations")
+    records: dict[str, DataLocation] = {}
+    for wanted in request.locations:
+        if not 0 < len(wanted.name) <= NAME_MAX:
+            raise InvalidArgument(f"the name of a location can have 1 to {NAME_MAX} characters")
+        identifier = location_id(request.stack, wanted.name)
+        stored = view.get(DataLocation, identifier)
+        has_moved = stored is not None and stored.node_id != wanted.replaces
+        node_id = stored.node_id if stored is not None and has_moved else wanted.node_id
+        if view.get(Node, node_id) is None and not _is_known(view, stored, node_id):
+            raise InvalidArgument(f"the location {wanted.name} names the node {node_id!r}, which is not in the swarm")
+        record = stored or DataLocation(id=identifier, stack=request.stack, name=wanted.name, node_id=node_id)
+        records[identifier] = replace(record, node_id=node_id, shared=wanted.shared)
+    return list(records.values())
+
+
+def _is_known(view: View, stored: DataLocation | None, node_id: str) -> bool:
+    """Data stays recorded on a node that has left, until it is restored or the node joins again."""
+    if stored is not None and stored.node_id == node_id:
+        return True
+    return any(volume_set.node_id == node_id for volume_set in view.all(VolumeSet))
+
+
+def expired(view: View, now: int) -> list[DataLocation]:
+    """Those to which no service refers, and to which `docker service rollback` cannot return."""
+    specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
+    used = {location_id(spec.labels.get(STACK_LABEL, ""), spec.labels.get(LOCATION_LABEL, "")) for spec in specs}
+    old = (location for location in view.all(DataLocation) if location.meta.updated_at + UNUSED_NS < now)
+    return [location for location in old if location.id not in used]
+
+
+def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Iterator[DataLocation | Service]:
+    """What changes in the same transaction when a set's current copy has left the node `source`."""
+    members = [location_of(view, service.spec.labels) for service, _ in services_of(view, volume_set)]
+    for location in view.all(DataLocation):
+        is_member = location in members
+        left_source = location.node_id == source and (is_member or location.name in volume_set.volumes)
+        # A restore for a service that has never started makes a new set, which had no node before.
+        was_lost = is_member and (view.get(Node, location.node_id) is None or not source)
+        if location.node_id != volume_set.node_id and (left_source or was_lost):
+            yield replace(location, node_id=volume_set.node_id)
+    for service in view.all(Service):
+        uses_volumes = not set(volume_names(service, 1)).isdisjoint(volume_set.volumes)
+        is_migration = service.spec.mode.is_job and service.schedule is None  # an update would run it again
+        if uses_volumes and not is_migration and has_earlier_constraint(view, service, source):
+            spec = _constrained_to(service.spec, source, volume_set.node_id)
+            previous = service.previous_spec and _constrained_to(service.previous_spec, source, volume_set.node_id)
+            yield replace(revisions.updated(view, service, spec, now), previous_spec=previous)
+
+
+def has_earlier_constraint(view: View, service: Service, node_id: str) -> bool:
+    """Whether `shoal deploy` of 0.3.1 has tied the service to its volumes on this node. The next deployment replaces
+    that constraint by a location. Until then it must not prevent a standby copy, a failover or a restore."""
+    template = service.spec.task_template
+    if template.placement is None or template.placement.constraints[-1:] != [NODE_IS + node_id]:
+        return False
+    binds = (mount.source for mount in template.container_spec.mounts if mount.type == "bind")
+    if view.get(Node, node_id) is not None and not all(map(is_system_path, binds)):
+        return False  # the constraint may be for a directory, which no other node has
+    stack = service.spec.labels.get(STACK_LABEL)
+    return any(revision.stack == stack for revision in view.all(StackRevision))  # only `shoal deploy` records them
+
+
+def without_node(template: TaskSpec, node_id: str) -> TaskSpec:
+    """The template without its constraint for this node."""
+    if template.placement is None:
+        return template
+    constraints = [text for text in template.placement.constraints if text != NODE_IS + node_id]
+    return replace(template, placement=replace(template.placement, constraints=constraints))
+
+
+def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
+    placement = spec.task_template.placement
+    if placement is None:
+        return spec
+    constraints = [NODE_IS + target if text == NODE_IS + source else text for text in placement.constraints]
+    template = replace(spec.task_template, placement=replace(placement, constraints=constraints))
+    return replace(spec, task_template=template)
+
+
+def needed_directory(view: View, volume_set: VolumeSet) -> str:
+    """Why a directory of the set's node keeps its volumes there; empty if none does."""
+    for service, _ in services_of(view, volume_set):
+        location = location_of(view, service.spec.labels)
+        if location is not None and location.name.startswith("/") and view.get(Node, location.node_id) is not None:
+            return f"it lacks the directory {location.name} of service {service.spec.name}"
+    return ""
+
+
+def misplaced(view: View, service: Service) -> list[Task]:
+    """The tasks that have to stop because the data that they share is on another node. A transfer stops only the tasks
+    of its members, which a service that only reads a volume is not."""
+    location = location_of(view, service.spec.labels)
+    if location is None or not location.shared or is_pinned(service.spec.labels) or service.spec.mode.is_job:
+        return []
+    return [
+        replace(task, desired_state=TaskState.SHUTDOWN)
+        for task in view.tasks_of_service(service.id)
+        if task.slot
+        and task.desired_state <= TaskState.RUNNING
+        and may_run(task)
+        and task.node_id != location.node_id
+        and not runs_once(task)
+        and specs_equal(task.spec, service.spec.task_template)  # an update replaces the others, at its own pace
+    ]

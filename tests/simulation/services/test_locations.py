@@ -1,0 +1,210 @@
+"""Data has one place, whatever its service is called, and a new replica gets no other replica's volume."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotSupported
+from api.types.mountsharing import ANONYMOUS_LABEL
+from api.types.stacks import StackRevision
+from api.types.swarm import Mount, VolumeOptions
+from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
+from base.clock import NS
+from daemon.volumes import listing
+from manager import operations as ops
+from manager.controlapi.featurelevel import check_joiner
+from manager.volumes import locations
+from tests.simulation.services import test_volume_identity
+from tests.simulation.services.scenarios import spec_of
+from tests.simulation.services.specs import LOCAL, STACK, with_constraint, with_replicas
+from tests.simulation.services.test_volume_identity import PINNED, STAY
+from tests.simulation.services.test_volumes import BACKUP, MOVE, STANDBY, problems
+
+swarm = test_volume_identity.swarm
+AT_DATA = STACK | {LOCATION_LABEL: "data"}
+DIRECTORY = Mount(type="bind", source="/srv/app", target="/app")
+
+
+def locate(swarm, node, name="data", **more):
+    request = Locations(stack="app", locations=[Location(name=name, node_id=node, **more)])
+    swarm.run(swarm.execute(ops.RecordLocations(request=request)))
+
+
+def located(swarm):
+    return [each.node_id for each in swarm.store.view().all(DataLocation)]
+
+
+def reasons(swarm, name="web"):
+    return " | ".join(task.status.err for task in swarm.tasks(name) if not task.node_id)
+
+
+def rename(swarm, labels, **more):
+    """From db, on n3, to web. Returns the set."""
+    swarm.create(spec_of(labels, name="db", mount=LOCAL, constraint="node.id==n3"))
+    swarm.update(with_constraint, "", name="db", wait_s=30)
+    (before,) = swarm.sets()
+    swarm.run(swarm.control.remove_service("db"))
+    swarm.wait(5)
+    swarm.create(spec_of(labels, mount=LOCAL, **more))
+    return before
+
+
+@PINNED
+def test_a_renamed_service_keeps_its_node_and_its_set(swarm, labels):
+    before = rename(swarm, labels)
+    assert (swarm.nodes(), [each.id for each in swarm.sets()], problems(swarm)) == (["n3"], [before.id], "")
+
+
+def test_constraints_choose_another_node_than_that_of_a_removed_service(swarm):
+    rename(swarm, STAY, constraint="node.id==n2")
+    assert swarm.nodes() == ["n2"]
+
+
+@pytest.mark.parametrize("labels", [MOVE, BACKUP, MOVE | AT_DATA], ids=["move", "backup", "with a location"])
+def test_new_replicas_of_a_renamed_service_stay_off_its_volume(swarm, labels):
+    locate(swarm, "n3")
+    rename(swarm, labels)
+    swarm.update(with_replicas, 4)
+    assert sorted(swarm.nodes()) == ["n1", "n2", "n3"]
+    assert "another replica has its data in volume data" in reasons(swarm)
+
+
+def test_an_adopted_volume_stays_with_the_first_replica(swarm):
+    adopted = replace(LOCAL, volume_options=VolumeOptions(labels={ANONYMOUS_LABEL: "/data"}))
+    swarm.create(spec_of(STAY, mount=adopted, constraint="node.id==n1"))
+    swarm.update(with_replicas, 3)
+    assert swarm.nodes() == ["n1"]
+    swarm.update(with_constraint, "")
+    assert sorted(swarm.nodes()) == ["n1", "n2", "n3"]
+
+
+def test_replicas_that_share_a_volume_may_become_more(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL, replicas=2, constraint="node.id==n1"))
+    swarm.update(with_replicas, 3)
+    assert swarm.nodes() == ["n1"] * 3
+    assert "replicas on one node write to the same files" in swarm.control.warnings(swarm.service("web").spec)[0]
+
+
+def test_all_tasks_that_share_a_location_run_there_or_wait(swarm):
+    locate(swarm, "n2", "/srv/app", shared=True)
+    swarm.create(spec_of(STACK | {LOCATION_LABEL: "/srv/app"}, mount=DIRECTORY, replicas=2))
+    swarm.update(with_replicas, 3)
+    assert swarm.nodes() == ["n2"] * 3
+    swarm.drain("n2")
+    assert swarm.nodes() == []
+    assert "its data /srv/app is on node host-n2" in reasons(swarm)
+    swarm.remove_node("n2")
+    swarm.wait(15)
+    assert "which has left the swarm" in reasons(swarm)
+    locate(swarm, "n3", "/srv/app", shared=True, replaces="n2")
+    swarm.wait(15)
+    assert swarm.nodes() == ["n3"] * 3
+
+
+def test_a_location_follows_a_move_and_a_failover_with_all_its_services(swarm):
+    locate(swarm, "n3", shared=True)
+    swarm.create(spec_of(STANDBY | AT_DATA, mount=LOCAL))
+    swarm.request("move", node="n2")
+    swarm.wait(60)
+    assert swarm.nodes() == located(swarm) == ["n2"]
+    swarm.create(spec_of(AT_DATA, name="reader", mount=replace(LOCAL, read_only=True)))
+    assert swarm.nodes("reader") == ["n2"]
+    swarm.request("failover", force=True)
+    swarm.wait(30)
+    assert swarm.nodes() == swarm.nodes("reader") == located(swarm) != ["n2"]
+    locate(swarm, "n2", shared=True, replaces="n2")
+    assert located(swarm) == swarm.nodes(), "a deployment that began before the failover does not undo it"
+
+
+def test_a_directory_keeps_the_volumes_of_its_service(swarm):
+    locate(swarm, "n3", "/srv/app", shared=True)
+    swarm.create(spec_of(MOVE | STACK | {LOCATION_LABEL: "/srv/app"}, mount=LOCAL))
+    with pytest.raises(Conflict, match="lacks the directory /srv/app"):
+        swarm.request("move")
+
+
+def test_a_location_takes_the_place_of_a_constraint_without_a_restart(swarm):
+    swarm.create(spec_of(STAY | STACK, mount=LOCAL, constraint="node.id==n3"))
+    before = swarm.ids()
+    locate(swarm, "n3")
+    swarm.deploy(spec_of(STAY | AT_DATA, mount=LOCAL))
+    assert (swarm.ids(), swarm.nodes()) == (before, ["n3"])
+
+
+def deployed_by_an_earlier_release(swarm, labels, name="web"):
+    if not swarm.store.view().all(StackRevision):
+        swarm.write(lambda batch: batch.put(StackRevision(id="app.1", stack="app", number=1)))
+    swarm.create(spec_of(labels | STACK, name=name, mount=LOCAL, constraint="node.id==n3"), wait_s=30)
+
+
+def test_the_constraint_of_an_earlier_release_prevents_neither_a_standby_copy_nor_a_failover(swarm):
+    deployed_by_an_earlier_release(swarm, STANDBY)
+    target = swarm.sets()[0].standby.node_id
+    swarm.lose_node("n3", power=True)
+    swarm.request("failover")
+    swarm.wait(30)
+    assert swarm.nodes() == [target]
+
+
+def test_after_a_host_is_replaced_the_hint_restores_all_services_of_a_volume(swarm):
+    deployed_by_an_earlier_release(swarm, BACKUP | STAY)
+    deployed_by_an_earlier_release(swarm, STAY, "worker")
+    swarm.lose_node("n3", power=True)
+    swarm.remove_node("n3")
+    swarm.wait(30)
+    assert "shoal volume restore --replace web " in reasons(swarm, "worker")
+    swarm.disks["n2"].volumes["data"] = swarm.disks["n3"].volumes["data"].copy(0)
+    swarm.request("restore", slot=1, node="n2", adopts=True)
+    swarm.wait(30)
+    assert swarm.nodes() == swarm.nodes("worker") == ["n2"]
+
+
+def test_a_failover_that_no_node_can_serve_is_refused(swarm):
+    swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=30)
+    (home,), target = swarm.nodes(), swarm.sets()[0].standby.node_id
+    swarm.update(with_constraint, f"node.id=={home}")
+    swarm.lose_node(home, power=True)
+    with pytest.raises(Conflict, match=f"--constraint-rm node.id=={home} web"):
+        swarm.request("failover")
+    swarm.update(with_constraint, "")
+    swarm.update_node(target, availability="pause")
+    with pytest.raises(Conflict, match=f"--availability active {target}"):
+        swarm.request("failover")
+    swarm.update_node(target, availability="active")
+    swarm.request("failover")
+    swarm.wait(30)
+    assert swarm.nodes() == [target]
+
+
+def test_locations_are_checked_and_expire_and_keep_older_managers_out(swarm):
+    for node, name in (("nowhere", "data"), ("n1", "")):
+        with pytest.raises(InvalidArgument):
+            locate(swarm, node, name)
+    locate(swarm, "n1")
+    locate(swarm, "n1", "unused")
+    swarm.create(spec_of(STAY | AT_DATA, mount=LOCAL))
+    view, now = swarm.store.view(), swarm.clock.now_ns()
+    assert locations.expired(view, now) == []
+    assert [each.name for each in locations.expired(view, now + locations.UNUSED_NS + NS)] == ["unused"]
+    with pytest.raises(NotSupported, match="data_locations"):
+        check_joiner(view, 4)
+
+
+def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL, replicas=2, constraint="node.id==n1"))
+    swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
+    swarm.update(with_replicas, 1)
+    swarm.disks["n1"].full = True
+    swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
+    swarm.wait(5)
+    (row,) = listing.listed(swarm.store.view(), {})
+    assert (row.backup.error, row.backups["web.2"].error) == ("full", "")
+
+
+def test_a_new_volume_does_not_show_the_backup_of_the_one_before(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL))
+    swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
+    swarm.wait(5)
+    swarm.deploy(spec_of(BACKUP, mount=replace(LOCAL, source="new")))
+    assert [row.backup.snapshot for row in listing.listed(swarm.store.view(), {}) if row.name == "new"] == [""]
