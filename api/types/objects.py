@@ -305,6 +305,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     home_since: int = 0
     """The creation time of the first task that started there."""
     backup: BackupStatus | None = None
+    hostname: str = ""
+    """As `Task.hostname`, of the slot's first task."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):
@@ -437,6 +439,8 @@ class Task(Record, frozen=True, kw_only=True):
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
+    hostname: str = ""
+    """For a spec without a host name (`manager.labels.homes.hostname_of`). Nodes of release 0.3.1 ignore it."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""

@@ -90,6 +90,10 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     """Then give the new volumes the original names, and set the existing ones aside. Only outside a swarm."""
 
 
+IMAGES_LEVEL: Final = 5
+"""The first level whose nodes answer `Query.images`."""
+
+
 class Query(Record, frozen=True, kw_only=True):
     """With a repository: list its snapshots, or carry out an order. Without: list the node's volumes."""
 
@@ -99,6 +103,8 @@ class Query(Record, frozen=True, kw_only=True):
     backup: BackupOrder | None = None
     paths: list[str] = []
     """List those of these paths that have data, in place of volumes. For nodes of level 4."""
+    images: list[str] = []
+    """List those of these image IDs that the node has, in place of volumes. For nodes of `IMAGES_LEVEL`."""
 
 
 class QueryResult(Record, frozen=True, kw_only=True):
@@ -106,4 +112,5 @@ class QueryResult(Record, frozen=True, kw_only=True):
     snapshots: list[Snapshot] = []
     freeze_ns: int = 0
     set_aside: list[str] = []
+    images: list[str] = []
     notice: str = ""

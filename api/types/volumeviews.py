@@ -92,6 +92,11 @@ class PathsBody(Api, kw_only=True):
     paths: list[str] = []
 
 
+class Images(Api, kw_only=True):
+    images: list[str] = []
+    """Their IDs."""
+
+
 class TransferBody(Api, kw_only=True):
     service: str = ""
     slot: int = 0

@@ -14,10 +14,11 @@ from api.types.levels import HISTORY_LEVEL, IDENTITY_LEVEL
 from api.types.objects import Node, Service
 from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation, Location, Locations
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
-from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
+from api.types.volumepeers import IMAGES_LEVEL, QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from api.types.volumeviews import (
     BackupBody,
+    Images,
     PathsBody,
     Restored,
     SnapshotView,
@@ -125,6 +126,23 @@ class VolumeApi:
 
         await asyncio.gather(*map(ask, node_ids))
         return inventories, sorted(warnings)
+
+    async def missing_images(self, body: Images) -> Images:
+        """Those that no node that is up has. If such a node does not answer, it may have any of them."""
+        if not 0 < len(body.images) <= PATHS_MAX:
+            raise InvalidArgument(f"Images: must be 1 to {PATHS_MAX} image IDs")
+        view = await self._manager().current_view()
+        missing = set(body.images)
+        # The managers come first, because they keep the builds.
+        for node in sorted(filter(is_ready, view.all(Node)), key=lambda node: node.role != "manager"):
+            if not missing or node.description is None or node.description.level < IMAGES_LEVEL:
+                return Images()
+            try:
+                async with asyncio.timeout(LIST_S):
+                    missing -= set((await self._ask(view, node.id, Query(images=sorted(missing)))).images)
+            except (ShoalError, TimeoutError):
+                return Images()
+        return Images(images=sorted(missing))
 
     # --- locations ----------------------------------------------------------------------------------------------
 

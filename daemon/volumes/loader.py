@@ -49,13 +49,16 @@ class SwarmVolumes:
         await self._owner.close()
 
     def _loaded(self) -> NodeVolumes:
+        from worker.distribution.local import has_image
         from worker.volumes.local import LocalVolumes
         from worker.volumes.node import NodeVolumes
 
         if self._node is None:
             engine = self._engine
             local = LocalVolumes(engine.volumes, engine.containers, engine.runtime, self._frozen)
-            self._node = NodeVolumes(local, self._config.data_root / "restic")
+            self._node = NodeVolumes(
+                local, self._config.data_root / "restic", lambda image: has_image(engine.store.index, image)
+            )
         return self._node
 
     async def run(self, member: SwarmMember) -> None:

@@ -6,6 +6,7 @@ every service with local volumes, so that the label also works when it is added 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import count
 from typing import Final
@@ -15,9 +16,12 @@ from msgspec.structs import replace
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Service, SlotStatus, Task, TaskState
 from manager.labels.definitions import volume_policy
+from manager.labels.volumelabels import moves, volume_names
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
+HOSTNAME_MAX: Final = 50
+"""Leaves room for the slot's number."""
 
 
 def is_tracked(service: Service) -> bool:
@@ -34,6 +38,22 @@ def home_of(service: Service, number: int, default: str = "") -> str:
         return ""
     slot = service.slots.get(number)
     return slot.home if slot is not None and slot.home else default
+
+
+def hostname_of(service: Service, number: int) -> str:
+    """The host name of the slot's tasks if their spec has none; empty for the container's ID.
+
+    A program such as RabbitMQ files its data under its host name. The name is that of a volume, so it also outlasts a
+    rename and a restore. A slot that has had the containers' IDs keeps them, because its program may rely on that.
+    """
+    slot = service.slots.get(number)
+    if slot is not None:
+        return slot.hostname
+    volumes = volume_names(service, number) if moves(service.spec.labels) else []
+    if not volumes:
+        return ""
+    name = re.sub(r"[^a-z0-9]+", "-", volumes[0].lower())[:HOSTNAME_MAX].strip("-")
+    return f"{name}-{number}"
 
 
 def may_have_written(task: Task) -> bool:
@@ -60,7 +80,7 @@ def recorded(service: Service, tasks: Sequence[Task], now: int) -> Service:
     present = {task.slot for task in tasks if task.desired_state < TaskState.REMOVE}
     slots = dict(service.slots)
     for number, task in newest.items():
-        slot = slots.get(number) or SlotStatus(created_at=now, home=task.home)
+        slot = slots.get(number) or SlotStatus(created_at=now, home=task.home, hostname=task.hostname)
         last = started.get(number)
         if last is not None and last.node_id != slot.home and last.meta.created_at >= slot.home_since:
             slot = replace(slot, home=last.node_id, home_since=last.meta.created_at)

@@ -78,8 +78,9 @@ def _apart_from_replicas(view: View, service: Service, task: Task, location: Dat
     shared_on_purpose = (location is not None and location.shared) or len(set(homes)) < len(homes)
     if shared_on_purpose and not adopted:
         return None
-    earlier = [slot for slot in service.slots.values() if slot.created_at < own.created_at]
-    taken = frozenset(slot.home for slot in earlier if view.get(Node, slot.home) is not None)
+    # Replicas that were created together may share a node, as in Docker.
+    others = [slot for slot in service.slots.values() if slot.created_at != own.created_at]
+    taken = frozenset(slot.home for slot in others if view.get(Node, slot.home) is not None)
     if not taken:
         return None
     names = ", ".join(sorted(node.shown_name for node in view.all(Node) if node.id in taken))

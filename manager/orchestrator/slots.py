@@ -3,8 +3,9 @@
 Invariant: at most a single task of a slot is wanted (desired state up to RUNNING). It may run only after the stop of
 all earlier tasks, or some time after the order to stop them (`restart.release_time`). The tasks of a down node count as
 stopped here; if the node returns, it holds the new task back itself (`worker.exec.predecessors`). With the order
-`start-first` the old task is wanted, too, until the new task has run for a moment. `eviction.py` keeps
-it wanted in more cases, and plans the rest of the slot here.
+`start-first` the old task is wanted, too, until the new task has run for a moment. A task that is tied to its node is
+wanted until that node has the new task's image. `eviction.py` keeps it wanted in more cases, and plans the rest of the
+slot here.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import msgspec
 from api.types.lease import is_exclusive
 from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
+from api.types.volumelocations import LOCATION_LABEL
 from api.wire import constraints, httplabels
 from base.clock import NS
 from manager.labels import homes
@@ -142,7 +144,7 @@ def is_outdated(context: Context, slot: Slot) -> bool:
         return False
     status = service.update_status
     tried = status is not None and newest.meta.created_at >= status.started_at and not is_dirty(newest, service)
-    return not (tried and starts_first(service))
+    return not (tried and (starts_first(service) or _fetches_first(service)))
 
 
 def _runs_well(context: Context, task: Task) -> bool:
@@ -230,6 +232,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
         home=_home(service, slot),
+        hostname=homes.hostname_of(service, slot.number),
         stop_first=service.job is None and not starts_first(service),
     )
     if slot.newest is not None and not _ended_with_host(context, slot.newest):
@@ -289,7 +292,8 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
     """
     plan = SlotPlan()
     task, newest = standing(context, slot), slot.newest
-    serving = _serving(context, slot, task, plan)
+    awaiting_image = _awaiting_image(context, slot, task)
+    serving = awaiting_image or _serving(context, slot, task, plan)
     rest = slot.without(serving)
     update = may_update and is_outdated(context, slot)
     replace = False
@@ -304,7 +308,7 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
         replace = update or not runs_once(task) or task.status.state < TaskState.ASSIGNED or fits(task, context.nodes)
         if task is not serving:
             plan.puts.append(given_up(context, task))
-    elif task.desired_state is TaskState.READY:
+    elif task.desired_state is TaskState.READY and not _follows_wanted_task(context, slot, task):
         _release(context, rest, task, plan)
     plan.puts.extend(
         end(other) if other.status.state.terminal else given_up(context, other)
@@ -312,8 +316,46 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
         if other.desired_state <= TaskState.RUNNING and other is not task and other is not serving
     )
     if replace and may_create:
-        plan.puts.append(make_task(context, rest))
+        successor = make_task(context, rest)
+        plan.puts.append(end(successor, TaskState.READY) if awaiting_image is not None else successor)
     return plan
+
+
+def _fetches_first(service: Service) -> bool:
+    """Whether an update that stops a task first has its node fetch the new image before. Only a task with data is
+    sure to get the same node, and has no other node to go to if the image does not arrive."""
+    labels = service.spec.labels
+    if service.spec.mode.replicated is None or service.schedule is not None or starts_first(service):
+        return False
+    return is_pinned(labels) or LOCATION_LABEL in labels
+
+
+def _awaiting_image(context: Context, slot: Slot, task: Task | None) -> Task | None:
+    """The running task that may not stop yet, because its node has not prepared a successor with the new image."""
+    service = context.service
+    if task is None or not _fetches_first(service):
+        return None
+    old = next((other for other in slot.live if _runs_well(context, other)), None)
+    if old is None or runs_once(old) or _image(old.spec) == _image(service.spec.task_template):
+        return None
+    if task is old or is_dirty(task, service):
+        return old
+    if TaskState.READY <= task.status.state <= TaskState.RUNNING:
+        return None
+    # The successor may need what the old task holds, such as a port of the host, reserved memory or a lease.
+    is_held_up = task.status.state is TaskState.PENDING and bool(task.status.err)
+    if is_held_up and context.nodes[old.node_id].spec.availability == "active":
+        return None
+    return old
+
+
+def _image(template: TaskSpec) -> tuple[str, str]:
+    return template.container_spec.image, template.pinned_image.id if template.pinned_image is not None else ""
+
+
+def _follows_wanted_task(context: Context, slot: Slot, task: Task) -> bool:
+    """Such a task is released by a later plan, which measures its wait from the order to stop."""
+    return _fetches_first(context.service) and any(other is not task for other in slot.live)
 
 
 def _serving(context: Context, slot: Slot, task: Task | None, plan: SlotPlan) -> Task | None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from api.errors import Internal, NotFound, ShoalError, Unavailable, Upstream
 from api.rpc.swarm_methods import IMAGES_LOCATE
-from api.types.auth import AuthConfig
+from api.types.auth import LOGIN_REFUSED, AuthConfig
 from api.types.imagetransfer import ImageDescription, ImageSource, LayerBlob, WantedImage
 from api.types.swarm import PinnedImage
 from base import diskerrors
@@ -136,12 +136,17 @@ class TaskImageSource:
                 raise NotFound(f"it does not have the blob {layer.digest}")
 
     async def pull_missing(self, reference: str, auth: AuthConfig | None) -> None:
-        """A registry that refuses the image is believed. One that is down or silent is replaced by other nodes."""
+        """A registry that refuses the image is believed. One that is down or silent is replaced by other nodes, and so
+        is one that refuses the login for a digest: logins expire, and a digest is the same image on every node."""
         try:
             async with asyncio.timeout(REGISTRY_S) as limit:
                 await self.pull(reference, auth, lambda message: None if limit.expired() else limit.reschedule(None))
         except Upstream:
             if not await self._without_registry(reference):
+                raise
+        except NotFound as error:
+            has_expired = LOGIN_REFUSED in error.message and auth not in (None, AuthConfig())
+            if not (has_expired and "@" in reference and await self._without_registry(reference)):
                 raise
         except TimeoutError:
             if not await self._without_registry(reference):

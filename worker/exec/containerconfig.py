@@ -59,7 +59,7 @@ def create_body(
         runoptions.apply(task.labels, host)
     return CreateBody(
         image=spec.image,
-        hostname=spec.hostname,
+        hostname=spec.hostname or ("" if host.network_mode == HOST_NETWORK else task.hostname),
         user=spec.user,
         env=[*spec.env, *environment(task.generic_resources)] or None,
         entrypoint=list(spec.command) or None,

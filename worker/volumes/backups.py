@@ -99,7 +99,7 @@ class Backups:
         if missing or not (order.volumes or order.binds):
             raise NotFound(f"volume {', '.join(missing)} does not exist on node {socket.gethostname()}")
         source = Source(self._local, await self._bind_directories(order), order.container_id)
-        repository_id = await restic.find()
+        repository_id = await restic.find(expected=self._known.expects(order))
         self._known.check(order, repository_id)  # before anything is frozen
         # The same path each time, so that plain restic groups the snapshots.
         async with self._copies.temporary(
@@ -108,7 +108,7 @@ class Backups:
             replica, contents, freeze_ns = await self._copy(order, source, directory, observer)
             await observer.await_turn()
             async with self._repositories.of(order.repository.location):
-                repository_id = repository_id or await restic.find() or await restic.create()
+                repository_id = repository_id or await restic.find(expected=False) or await restic.create()
                 snapshot = await restic.back_up(directory, contents)
         await self._known.remember(order.repository.location, repository_id)
         notices, error, keep = _notices(replica), "", order.keep

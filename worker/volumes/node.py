@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,8 +26,11 @@ SIZES_S = 5.0
 
 
 class NodeVolumes:
-    def __init__(self, local: LocalVolumes, cache: Path) -> None:
+    def __init__(
+        self, local: LocalVolumes, cache: Path, has_image: Callable[[str], bool] = lambda image: False
+    ) -> None:
         """`cache`: a directory for restic."""
+        self._has_image = has_image
         self.local = local
         self.copies = Copies(local.store)
         self.backups = Backups(local, self.copies, cache)
@@ -55,6 +59,8 @@ class NodeVolumes:
                     id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
                 )
                 return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
+            if query.images:
+                return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:
                 found = await directories.with_data(query.paths)
                 return QueryResult(volumes=[VolumeInfo(name=path, driver="bind") for path in found])

@@ -15,7 +15,11 @@ from base.supervise import to_its_end
 
 
 class KnownRepositories:
-    """The leader knows the repositories of services. This file also covers removed services and manual backups."""
+    """The leader knows the repositories of services. This file also covers removed services and manual backups.
+
+    It has the last ID under the location, and each ID that was ever accepted there under `_key`: disks may take turns
+    at one mount point.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -29,10 +33,21 @@ class KnownRepositories:
         except msgspec.DecodeError as error:
             raise Conflict(f"{self._path} on node {socket.gethostname()} is damaged: {error}") from None
 
+    def expects(self, order: BackupOrder) -> bool:
+        """Whether an earlier backup has used a repository at the order's location."""
+        return bool(order.repository_id or order.repository_exists or order.repository.location in self._read())
+
     def check(self, order: BackupOrder, found: str | None) -> None:
         """`found`: the ID of the repository at the order's location. Raises Conflict unless it is the expected one."""
         location = order.repository.location
-        expected = order.repository_id or self._read().get(location)
+        known = self._read()
+        expected = order.repository_id or known.get(location)
+        if (
+            found is not None
+            and expected is not None
+            and {_key(location, found), _key(location, expected)} <= known.keys()
+        ):
+            return
         if order.new_repository or (found == expected if expected else found or not order.repository_exists):
             return
         state = "is missing" if found is None else "is not the repository of the earlier backups"
@@ -43,7 +58,14 @@ class KnownRepositories:
 
     async def remember(self, location: str, repository_id: str) -> None:
         async with self._writing:
-            if (known := self._read()).get(location) != repository_id:
+            known = self._read()
+            accepted = {repository_id, known.get(location, repository_id)}
+            updated = known | {_key(location, each): each for each in accepted} | {location: repository_id}
+            if updated != known:
                 self._path.parent.mkdir(mode=0o700, exist_ok=True)
-                content = msgspec.json.encode(known | {location: repository_id})
+                content = msgspec.json.encode(updated)
                 await to_its_end(asyncio.to_thread(write_durably, self._path, content))
+
+
+def _key(location: str, repository_id: str) -> str:
+    return f"{repository_id} {location}"

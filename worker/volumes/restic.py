@@ -36,6 +36,12 @@ OPEN_S = 120.0
 _DIGEST = "sha256."
 _LOCKED = "repository is already locked"
 _MISSING = "Is there a repository at the following location?"
+_ABSENT = re.compile(
+    r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"
+    r"|(?:404|key|bucket) not found",
+    re.IGNORECASE,
+)
+"""restic also prints `_MISSING` for a wrong key and for a server that is down. These reasons mean what it says."""
 _WRONG_PASSWORD = "wrong password or no key found"
 _NO_SESSION = "unable to start the sftp session"
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
@@ -85,16 +91,21 @@ class Restic:
         if await self.find() is None:
             raise Upstream(f"failed to open backup repository {self._location}: there is no repository")
 
-    async def find(self) -> str | None:
-        """The ID of the repository; None if there is none. Raises Upstream with restic's reason."""
+    async def find(self, *, expected: bool = True) -> str | None:
+        """The ID of the repository; None if there is none. Raises Upstream with restic's reason.
+
+        Unless a repository is `expected`, an unknown reason counts as its absence: servers have their own words for
+        that, and `create` fails with the reason if it was another one.
+        """
         # A directory is never created: its file system may just not be mounted.
         if self._location.startswith("/") and not await pathcalls.run(self._location, Path(self._location).is_dir):
             raise InvalidArgument(f"backup directory {self._location} does not exist on node {socket.gethostname()}")
         code, data, errors = await self._briefly(["cat", "config", "--no-lock"])
         if code and _WRONG_PASSWORD in errors and self._earlier_credentials is not None:
             self._credentials, self._earlier_credentials = self._earlier_credentials, None
-            return await self.find()
-        if code and _MISSING not in errors:
+            return await self.find(expected=expected)
+        reason, asks, _ = errors.partition(_MISSING)
+        if code and (not asks or (expected and not _ABSENT.search(reason))):
             raise self._not_opened(errors)
         return None if code else _decoded(data, _Config).id
 
@@ -115,7 +126,8 @@ class Restic:
     def _not_opened(self, errors: str) -> Upstream:
         # restic often exits before it has passed on ssh's own reason.
         hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
-        reason = programs.first_lines("\n".join(line for line in errors.splitlines() if "@@@" not in line))
+        lines = errors.partition(_MISSING)[0].splitlines()
+        reason = programs.first_lines("\n".join(line for line in lines if "@@@" not in line))
         return Upstream(f"failed to open backup repository {self._location}: {reason}{hint}")
 
     async def back_up(self, directory: Path, contents: Snapshot) -> str:

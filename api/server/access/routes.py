@@ -123,6 +123,7 @@ ADMINS: Final = frozenset(
         "POST /exec/{id}/resize",
         "POST /session",
         "GET /swarm/volumes/locations",
+        "POST /swarm/missing-images",
         "POST /swarm/plan",
         "POST /swarm/volumes/directories",
         "POST /swarm/volumes/snapshots",

@@ -11,6 +11,7 @@ from api.server.http import Route, flag, read_json, reply, text
 from api.types.volumelocations import Locations
 from api.types.volumeviews import (
     BackupBody,
+    Images,
     PathsBody,
     Restored,
     SnapshotView,
@@ -24,6 +25,8 @@ class SwarmVolumeBackend(Protocol):
     async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
 
     async def directories(self, body: PathsBody) -> SwarmVolumes: ...
+
+    async def missing_images(self, body: Images) -> Images: ...
 
     async def locations(self, stack: str) -> Locations: ...
 
@@ -52,6 +55,9 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
 
     async def directories(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).directories(await read_json(request, PathsBody)))
+
+    async def missing_images(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).missing_images(await read_json(request, Images)))
 
     async def locations(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).locations(text(request, "stack")))
@@ -83,6 +89,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     return [
         Route("GET", "/swarm/volumes", volumes),
         Route("POST", "/swarm/volumes/directories", directories),
+        Route("POST", "/swarm/missing-images", missing_images),
         Route("GET", "/swarm/volumes/locations", locations),
         Route("POST", "/swarm/volumes/locations", record_locations),
         Route("POST", "/swarm/volumes/move", move),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.client.client import Client
-from api.errors import NotFound, NotSupported
+from api.errors import NotSupported
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import NodeSpec
@@ -50,7 +50,7 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
 def _locations(client: Client, stack: str) -> dict[str, Location] | None:
     try:
         found = client.get("/swarm/volumes/locations", Locations, stack=stack)
-    except (NotFound, NotSupported):  # this daemon, or another manager, runs an earlier release
+    except NotSupported:  # this daemon, or another manager, runs an earlier release
         return None
     return {location.name: location for location in found.locations}
 

@@ -12,9 +12,10 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
 from api.types.stacks import Result, RevisionBody
-from api.types.swarm import ServiceSpec
+from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.system import SystemInfo
 from api.types.volumelocations import Location, Locations
+from api.types.volumeviews import Images
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
@@ -141,7 +142,25 @@ class Deployment:
         )
         revert = Revert(self._name, specs, present)
         self.notes += revert.notes
+        self._require_builds(revert.new_builds)
         return self.plan(revert.stack, current, revert.removed_first, revert.removed_last)
+
+    def _require_builds(self, builds: Mapping[str, PinnedImage]) -> None:
+        """`builds`: by service. No registry has them, so a task would be stopped for one that cannot start."""
+        if not builds:
+            return
+        body = Images(images=sorted({image for build in builds.values() for image in build.images}))
+        try:
+            missing = set(self._client.post("/swarm/missing-images", Images, body).images)
+        except NotSupported:  # a manager of an earlier release cannot tell
+            return
+        gone = [
+            f"{name}: no node that is up has its image {build.id}"
+            for name, build in builds.items()
+            if missing >= set(build.images)
+        ]
+        if gone:
+            raise refusal("", gone, "Deploy that version from the Compose file, which builds the image again")
 
     def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""

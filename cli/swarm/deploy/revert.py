@@ -17,7 +17,7 @@ from api.errors import InvalidArgument, NotFound
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import RevisionView, StackHistory
-from api.types.swarm import NODE_NETWORKS, Placement, ServiceSpec
+from api.types.swarm import NODE_NETWORKS, PinnedImage, Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import httplabels
 from cli.swarm.deploy.locations import constraints_of
@@ -80,11 +80,18 @@ class Revert:
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
         """Only the services that differ."""
+        self.new_builds = {spec.name: build for spec in wanted if (build := self._new_build(spec)) is not None}
+        """By service, the build to which it returns."""
         added = [spec for name, spec in sorted(present.specs.items()) if name not in earlier]
         added = [spec for spec in added if not (is_migration(spec) and spec.name in present.running)]
         self.removed_first = [spec.name for spec in added if self._may_conflict(spec)]
         self.removed_last = [spec.name for spec in added if not self._may_conflict(spec)]
         """The newer version of another service may need them until it is replaced."""
+
+    def _new_build(self, spec: ServiceSpec) -> PinnedImage | None:
+        build, now = spec.task_template.pinned_image, self._present.specs.get(spec.name)
+        present = now.task_template.pinned_image if now is not None else None
+        return None if build is None or (present is not None and present.id == build.id) else build
 
     def _runs_once(self, spec: ServiceSpec) -> bool:
         """A job, or a service that takes no requests, is not restarted, and has ended."""

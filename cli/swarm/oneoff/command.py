@@ -24,7 +24,7 @@ from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.progress import reason
 from cli.swarm.deploy.swarm import Deployed, deployed
 from cli.swarm.logins import auth_header
-from cli.swarm.oneoff import terminal
+from cli.swarm.oneoff import livedata, terminal
 from cli.swarm.oneoff.spec import Overrides, one_off
 from cli.swarm.services import tasks_of
 
@@ -51,6 +51,7 @@ def _parser() -> Parser:
     add("-w", "--workdir", help="instead of the service's working directory")
     add("--entrypoint", help="instead of the service's entrypoint")
     add("-T", "--no-tty", action="store_true", help="allocate no terminal, even if input and output are one")
+    add("--write", action="store_true", help="also write to data that a running database may be using")
     add("--with-registry-auth", action="store_true", help="send your registry login, for a node that has to pull")
     parser.add_target()
     return parser
@@ -80,7 +81,14 @@ def _run(client: Client, given: argparse.Namespace) -> int:
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
     named = local_image(client, container.image) if build else None
+    read_only = [] if given.write else livedata.protected_paths(client, service, given.command, given.entrypoint)
+    if read_only:
+        output.warn(
+            f"{', '.join(read_only)} is read-only, because {service.spec.name} is using it, and a second writer can "
+            "corrupt a database. To write there anyway, pass --write"
+        )
     overrides = Overrides(
+        read_only=read_only,
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,

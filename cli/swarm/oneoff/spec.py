@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 import msgspec
@@ -33,6 +33,8 @@ class Overrides(msgspec.Struct, frozen=True, kw_only=True):
     user: str | None = None
     workdir: str | None = None
     tty: bool = False
+    read_only: Collection[str] = ()
+    """The paths in the container whose mounts become read-only."""
 
 
 def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: str) -> ServiceSpec:
@@ -55,6 +57,10 @@ def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: st
         env=list(variables.values()),
         user=container.user if overrides.user is None else overrides.user,
         dir=container.dir if overrides.workdir is None else overrides.workdir,
+        mounts=[
+            replace(mount, read_only=True) if mount.target in overrides.read_only else mount
+            for mount in container.mounts
+        ],
         labels=own,
         healthcheck=HealthCheck(test=["NONE"]),
         tty=overrides.tty,

@@ -11,6 +11,8 @@ from hashlib import scrypt, sha256
 from pathlib import Path
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
@@ -135,6 +137,32 @@ async def test_a_missing_or_changed_repository_is_an_error(node, location, tmp_p
         await node.backups.run(order(location))
     assert not [*location.iterdir(), *empty.iterdir()]
     assert (await node.backups.run(order(location, new_repository=True))).repository_id != made.repository_id
+
+
+async def test_disks_can_take_turns_at_one_mount_point(node, location, tmp_path):
+    await volume(node)
+    first = await node.backups.run(order(location))
+    location.rename(tmp_path / "first")
+    location.mkdir()
+    await node.backups.run(order(location, new_repository=True))
+    location.rename(tmp_path / "second")
+    (tmp_path / "first").rename(location)
+    assert (await node.backups.run(order(location))).repository_id == first.repository_id
+
+
+@pytest.mark.parametrize(("status", "reason"), [(403, "Access Denied"), (404, "there is no repository")])
+async def test_a_wrong_key_is_not_a_missing_repository(node, status, reason):
+    async def respond(request):
+        return web.Response(status=status)
+
+    keys = b"RESTIC_PASSWORD=secret\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nAWS_DEFAULT_REGION=us-east-1\n"
+    async with RawTestServer(respond, host="127.0.0.1") as server:
+        wanted = order(f"s3:http://127.0.0.1:{server.port}/bucket", keys, repository_exists=True)
+        with pytest.raises(Upstream, match=reason):
+            await node.restores.snapshots(wanted.repository)
+        await volume(node)
+        with pytest.raises((Upstream, Conflict), match=reason if status == 403 else "is missing"):
+            await node.backups.run(wanted)
 
 
 async def test_the_error_for_a_stored_location_shows_no_part_of_its_password(node):

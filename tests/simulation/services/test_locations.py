@@ -20,6 +20,7 @@ from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, STACK, with_constraint, with_replicas
 from tests.simulation.services.test_volume_identity import PINNED, STAY
 from tests.simulation.services.test_volumes import BACKUP, MOVE, STANDBY, problems
+from worker.exec.containerconfig import create_body
 
 swarm = test_volume_identity.swarm
 AT_DATA = STACK | {LOCATION_LABEL: "data"}
@@ -208,3 +209,23 @@ def test_a_new_volume_does_not_show_the_backup_of_the_one_before(swarm):
     swarm.wait(5)
     swarm.deploy(spec_of(BACKUP, mount=replace(LOCAL, source="new")))
     assert [row.backup.snapshot for row in listing.listed(swarm.store.view(), {}) if row.name == "new"] == [""]
+
+
+def hostnames(swarm, name="web"):
+    return [create_body(task).hostname for task in swarm.running(name)]
+
+
+def test_a_task_keeps_its_host_name_through_a_rename_and_a_move(swarm):
+    rename(swarm, MOVE)
+    assert hostnames(swarm) == ["data-1"]
+    swarm.drain("n3", wait_s=30)
+    assert hostnames(swarm) == ["data-1"]
+
+
+def test_a_service_that_has_run_keeps_the_host_names_of_its_containers(swarm):
+    swarm.create(spec_of(STAY, mount=LOCAL))
+    before = swarm.ids()
+    swarm.deploy(spec_of(MOVE, mount=LOCAL))
+    assert swarm.ids() == before
+    swarm.drain(*swarm.nodes(), wait_s=30)
+    assert hostnames(swarm) == [""]

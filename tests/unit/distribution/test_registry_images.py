@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 
 from api.errors import NotFound, Upstream
+from api.types.auth import AuthConfig
 from tests.unit.distribution.cluster import Cluster
 from tests.unit.images.archives import TestImage, digest_of, files
 from tests.unit.registry.server import RegistryServer
@@ -98,6 +99,22 @@ async def test_a_registry_that_refuses_is_believed(cluster: Cluster, registry: R
     cluster.deploy(name, None, w1)
     with pytest.raises(NotFound, match="pull access denied"):
         await w1.source.pull_missing(name, None)
+
+
+async def test_other_nodes_provide_a_digest_once_the_login_has_expired(
+    cluster: Cluster, registry: RegistryServer
+) -> None:
+    m1, w1 = await cluster.add("m1", "w1")
+    name, login = publish(registry, "manifest"), AuthConfig(username="AWS", password="expired")
+    tag = name.partition("@")[0]
+    for reference in (name, tag):
+        await m1.registries.pull(reference)
+        cluster.deploy(reference, None, w1)
+    go_down(registry, 403)
+    with pytest.raises(NotFound, match="pull access denied"):
+        await w1.source.pull_missing(tag, login)
+    await w1.source.pull_missing(name, login)
+    assert (await w1.store.resolve(name)).id == IMAGE.id
 
 
 @pytest.mark.parametrize("manifest", [b"", IMAGE.manifest()])

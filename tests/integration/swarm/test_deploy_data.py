@@ -1,0 +1,119 @@
+"""`shoal deploy`, `rollback`, `run` and `volume backup` keep a service's data, across releases."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+
+import pytest
+
+from api.types.volumelocations import LOCATION_LABEL
+from lab.wait import until
+from tests.integration.shoald import running
+from tests.integration.swarm import test_deploy_history
+from tests.releases import V0_2_0, V0_3_1, unpack
+from tests.support.deploy import Project
+
+pytestmark = pytest.mark.root
+api, project = test_deploy_history.api, test_deploy_history.project
+
+
+def write_file(project, **services):
+    base = {"image": "busybox", "command": "sleep 1d", "stop_signal": "KILL"}
+    quick = {"update_config": {"monitor": "1ms"}, "rollback_config": {"monitor": "1ms"}}
+    services = {name: base | keys | {"deploy": quick | keys.get("deploy", {})} for name, keys in services.items()}
+    project.write({"compose.yaml": json.dumps({"services": services, "volumes": {"data": {}}})})
+
+
+def deploy_with(release, project, tmp_path, stack):
+    (tree := tmp_path / release.version).mkdir()
+    command = [*unpack(release, tree), "deploy", stack]
+    done = subprocess.run(command, cwd=project.directory, env=project.environment, capture_output=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+def containers(project, name):
+    return sorted(project.docker("ps", "-qf", f"name={name}").split())
+
+
+def test_the_constraints_of_the_last_release_become_a_location_without_a_restart(api, project, tmp_path):
+    write_file(project, web={"volumes": ["data:/data"]}, worker={"volumes": ["data:/data"]})
+    deploy_with(V0_3_1, project, tmp_path, "old")
+    before = containers(project, "old_")
+    assert "node.id==" in json.dumps(api.ok("GET", "/services/old_web")["Spec"])
+    project.deploy("old")
+    spec = api.ok("GET", "/services/old_web")["Spec"]
+    assert (spec["Labels"][LOCATION_LABEL], "node.id==" in json.dumps(spec)) == ("old_data", False)
+    assert "nothing would change" in project.deploy("--dry-run", "old")
+    project.command("rollback", "old", "1")
+    assert containers(project, "old_") == before
+
+
+def test_an_empty_volume_of_an_older_client_does_not_replace_the_data(project, tmp_path):
+    write_file(project, app={"volumes": ["/data"]})
+    project.deploy("undone")
+    deploy_with(V0_2_0, project, tmp_path, "undone")
+    assert "the last deployment kept /data in the volume undone_app_data-" in project.deploy("undone", status=1)
+
+
+def test_a_second_server_cannot_write_to_the_data(project):
+    write_file(
+        project,
+        db={"volumes": ["data:/data"], "entrypoint": ["sh", "-c"], "command": ["touch /data/pid && sleep $${T:-1d}"]},
+    )
+    project.deploy("live")
+    assert "Read-only file system" in project.command("run", "-eT=0", "live_db", status=1)
+    project.command("run", "-eT=0", "--write", "live_db")
+    project.run("live_db", "--", "touch /data/import")
+
+
+def test_a_rollback_to_a_build_that_no_node_has_is_refused(project):
+    write_file(project, app={"build": ".", "image": "lost-app"})
+    images = []
+    for version in "12":
+        project.write({"Dockerfile": f"FROM busybox\nENV VERSION={version}\n"})
+        project.deploy("lost")
+        images.append(project.docker("image", "inspect", "-f", "{{.Id}}", "lost-app").strip())
+    project.command("rollback", "--dry-run", "lost")
+    project.docker("container", "prune", "-f")
+    project.docker("rmi", "-f", images[0])
+    before = containers(project, "lost_")
+    assert f"no node that is up has its image {images[0]}" in project.command("rollback", "lost", status=1)
+    assert containers(project, "lost_") == before
+
+
+@pytest.mark.thorough
+def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_path):
+    (repository := tmp_path / "repository").mkdir()
+    (tmp_path / "backup.env").write_text("RESTIC_PASSWORD=secret\n")
+    project.docker("secret", "create", "backup", str(tmp_path / "backup.env"))
+    labels = {"shoal.backup": "@yearly", "shoal.backup.repository": str(repository), "shoal.backup.secret": "backup"}
+    shared = {"volumes": ["data:/data"]}
+    write_file(project, api=shared, web=shared | {"deploy": {"replicas": 2, "labels": labels}})
+    project.deploy("bk")
+    assert project.command("volume", "backup", "bk_web").count("made snapshot") == 2
+    project.docker("service", "scale", "-d", "bk_web=1")
+    until(lambda: len(containers(project, "bk_web")) == 1 or None, timeout_s=60, what="one replica")
+    (line,) = project.command("volume", "backup", "bk_web").splitlines()[:1]
+    assert "of bk_web.1;" in line
+    assert line.split()[2] in project.command("volume", "backups", "bk_web")
+    shutil.rmtree(repository)
+    assert "the backup of bk_web.1 failed" in project.command("volume", "backup", "bk_web", status=1)
+
+
+@pytest.mark.thorough
+def test_a_daemon_of_the_last_release_gets_constraints(tmp_path):
+    (tree := tmp_path / "tree").mkdir()
+    unpack(V0_3_1, tree)
+    with running(checkout=tree) as old:
+        old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        project = Project(old, tmp_path)
+        write_file(
+            project, web={"volumes": ["data:/data"], "build": ".", "image": "web"}, worker={"volumes": ["data:/data"]}
+        )
+        for version in "12":
+            project.write({"Dockerfile": f"FROM busybox\nENV VERSION={version}\n"})
+            project.deploy("old")
+        project.command("rollback", "old")
+        assert "node.id==" in json.dumps(old.ok("GET", "/services/old_web")["Spec"])
