@@ -71,6 +71,8 @@ class Placer:
             return True
         if spec.mode.is_job or SCHEDULE in spec.labels:
             return True
+        if self._homes(service) and not volumes_of_all_replicas(mounts_of(spec)):
+            return False  # each replica has found its own volume, and new ones can run anywhere
         for row in self._cluster.volumes:
             if sum(slot.rpartition(".")[0] == spec.name for slot in row.slots) > 1:
                 return True

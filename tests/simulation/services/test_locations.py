@@ -7,12 +7,14 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.mountsharing import ANONYMOUS_LABEL
+from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
 from api.types.swarm import Mount, VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
 from base.clock import NS
 from daemon.volumes import listing
 from manager import operations as ops
+from manager.configrollout import ConfigRollout
 from manager.controlapi.featurelevel import check_joiner
 from manager.volumes import locations
 from tests.simulation.services import test_volume_identity
@@ -209,6 +211,17 @@ def test_a_new_volume_does_not_show_the_backup_of_the_one_before(swarm):
     swarm.wait(5)
     swarm.deploy(spec_of(BACKUP, mount=replace(LOCAL, source="new")))
     assert [row.backup.snapshot for row in listing.listed(swarm.store.view(), {}) if row.name == "new"] == [""]
+
+
+def test_the_secret_of_backups_follows_its_new_version_without_a_restart(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL))
+    before, rollout = swarm.ids(), swarm._spawn(ConfigRollout(swarm.store).run())
+    new = DependencySpec(name="restic.2", data=b"RESTIC_PASSWORD=x", labels={"shoal.follow": "true"})
+    swarm.run(swarm.control.create_dependency("secret", new))
+    swarm.wait(15)
+    swarm._cancel([rollout])
+    assert (swarm.service("web").spec.labels["shoal.backup.secret"], swarm.ids()) == ("restic.2", before)
+    swarm.run(swarm.control.remove_dependency("secret", "restic"))
 
 
 def hostnames(swarm, name="web"):

@@ -225,6 +225,14 @@ def test_only_data_that_the_file_shares_is_for_all_replicas() -> None:
     assert shared({"web": mounting("v", replicas=2, on="node.hostname==w1", labels=MOVE)})
 
 
+def test_new_replicas_with_their_own_volumes_are_not_tied_to_the_first_ones() -> None:
+    services = {"db": mounting("v{{.Task.Slot}}", replicas=2)}
+    locations, _ = plan(first := stack_of(services), copy("v1", "w1"), copy("v2", "w1"))
+    volumes = (copy("v1", "w1", "s_db.1"), copy("v2", "w1", "s_db.2"))
+    again, _ = plan(stack_of(services), *volumes, before=first, homes={"s_db": {"w1"}}, locations=locations)
+    assert (locations["v1"].shared, again["v1"].shared) == (True, False)
+
+
 def test_managers_of_an_earlier_release_get_a_constraint() -> None:
     stack = stack_of({"db": mounting("v")})
     assert plan(stack, copy("v", "w2"), locations=None) == ({}, [])
