@@ -5,8 +5,10 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
+import pickle
 import sys
 import time
+from pathlib import Path
 
 from tests.simulation.system import scenario, search
 
@@ -21,6 +23,7 @@ def _arguments():
     add("--only", action="append", default=[], metavar="GUARANTEE", help="check only this one; repeatable")
     add("--no-shorten", action="store_true", help="only name the failures")
     add("--output", action="store_true", help="also print the commands' output, and that of passing sequences")
+    add("--save", type=Path, metavar="FILE", help="write the last result to this file, for replay.py")
     add("--verbose", action="store_true", help="print all logs")
     return parser.parse_args()
 
@@ -38,6 +41,8 @@ def main():
         failures += bool(result.guarantee)
         if result.guarantee and not given.no_shorten and given.steps is None:
             steps, result = search.shorten(seed, steps, result, only=given.only)
+        if given.save:
+            given.save.write_bytes(pickle.dumps(result))
         if given.output or (result.guarantee and not given.no_shorten):
             print(search.report(seed, steps, result, with_output=given.output), end="\n\n")
         elif result.guarantee:

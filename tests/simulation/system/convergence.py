@@ -26,9 +26,9 @@ async def check(user):
     await _until_converged(user, "after the faults")
     # A delay that depends on an earlier clock error shows only when something has to wait for it.
     for container in [found for found in world.containers() if found.role == "web"][:1]:
-        world.note(f"# {container} crashes")
-        container.host.containers.end(container, 137)
+        world.kill(container)
         await _until_converged(user, "after a crash")
+    world.note("# the end")
 
 
 async def _repeat(world, *words):

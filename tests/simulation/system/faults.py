@@ -39,13 +39,17 @@ def _begin(user, name, line, repair_line, repair):
     user.had_trouble = True
 
 
+def _power_off(user, host):
+    name = host.name
+    _begin(user, f"power {name}", f"script/lab kill --host {name}", f"script/lab start {name}", host.power_on)
+    host.power_off()
+
+
 @fault(4)
 async def power_loss(user, rng):
     host = _host(user, rng)
     if host is not None and sum(not other.powered for other in user.world.hosts.values()) < 3:
-        name = host.name
-        _begin(user, f"power {name}", f"lab power-off {name}", f"lab power-on {name}", host.power_on)
-        host.power_off()
+        _power_off(user, host)
         await user.world.sleep(rng.choice([0, 5, 30, 140]))
 
 
@@ -53,8 +57,7 @@ async def power_loss(user, rng):
 async def lose_quorum(user, rng):
     for name in rng.sample(MANAGERS, 2):
         if (host := user.world.hosts[name]).daemon_runs:
-            _begin(user, f"power {name}", f"lab power-off {name}", f"lab power-on {name}", host.power_on)
-            host.power_off()
+            _power_off(user, host)
     await user.world.sleep(rng.choice([30, 140]))
     await repair(user, rng)
 
@@ -63,7 +66,7 @@ async def lose_quorum(user, rng):
 async def kill_daemon(user, rng):
     host = _host(user, rng)
     if host is not None and "daemon" not in user.faults:
-        _begin(user, "daemon", f"lab kill {host.name}", f"lab start {host.name}", host.start_daemon)
+        _begin(user, "daemon", f"script/lab kill {host.name}", f"script/lab start {host.name}", host.start_daemon)
         host.kill_daemon()
         await user.world.sleep(rng.choice([1, 10, 40]))
         await end_fault(user, "daemon")
@@ -77,7 +80,8 @@ async def partition(user, rng):
 
     host = _host(user, rng)
     if host is not None and "partition" not in user.faults:
-        _begin(user, "partition", f"lab isolate {host.name}", "lab heal", lambda: set_cut_off(False))
+        line = f"script/lab partition {host.name} / {','.join(name for name in user.world.hosts if name != host.name)}"
+        _begin(user, "partition", line, "script/lab heal", lambda: set_cut_off(False))
         set_cut_off(True)
         await user.world.sleep(rng.choice([0, 3, 30]))
 
@@ -103,7 +107,8 @@ async def clock_step(user, rng):
         _begin(user, "clock", line, "# the clock is corrected", lambda: setattr(host, "clock_error_s", 0))
         host.clock_error_s, user.replayable = error_s, False
         await user.world.sleep(rng.choice([3, 20, 70]))
-        await user.world.docker("node", "update", "--availability", "drain" if user.drained == "w1" else "active", "w1")
+        # Any change stores the leader's time.
+        await user.world.docker("node", "update", "--availability", "drain" if user.drained == "m3" else "active", "m3")
         await end_fault(user, "clock")
 
 
@@ -111,10 +116,24 @@ async def clock_step(user, rng):
 async def crash(user, rng):
     container = rng.choice([found for found in user.world.containers() if found.role != "job"] or [None])
     if container is not None:
-        filters = f"--filter name={container.service}.{container.slot}."
-        user.world.note(f"on {container.host.name} docker kill $(on {container.host.name} docker ps -q {filters})")
-        container.host.containers.end(container, 137)
+        user.world.kill(container)
         user.disturb()
+
+
+@fault(1)
+async def hang_site(user, rng):
+    """Its program accepts requests and never responds, although its health check passes."""
+    world = user.world
+    if not world.site_hangs:
+        _begin(
+            user,
+            "hang",
+            "# the site's program hangs",
+            "# it responds again",
+            lambda: setattr(world, "site_hangs", False),
+        )
+        world.site_hangs, user.replayable = True, False
+        await world.sleep(rng.choice([20, 140]))
 
 
 @fault(2)

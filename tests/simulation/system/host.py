@@ -86,17 +86,17 @@ def _unless_disk_is_full(host, put, data):
 
 
 class Host(Computer):
-    def __init__(self, name, address, directory, network, observer):
+    def __init__(self, name, address, directory, world):
         super().__init__(name, address)
-        self.network = network
+        self.network = world.network
         self.config = Config(data_root=directory / "data", exec_root=directory / "run")
-        self.containers = Containers(self, observer)
-        self.networks = Networks(self, observer)
+        self.containers = Containers(self, world.observer)
+        self.networks = Networks(self, world)
         self.no_room_for_images = False
         self.kernel = Process(self)
         """Runs the programs of containers."""
         self.daemon = self.engine = self.swarm = None
-        network.nodes[address] = self
+        self.network.nodes[address] = self
 
     def volume_path(self, name):
         return self.config.data_root / "volumes" / name / "_data"

@@ -5,15 +5,16 @@ from __future__ import annotations
 import base64
 
 from api.errors import NotFound
-from api.types.usage import NetworkUsage, ProxyUsage
+from api.types import usage
 from api.types.wireguard import WireGuardReport
 
 
 class Networks:
     in_swarm = True
 
-    def __init__(self, host, observer):
-        self._host, self._observer = host, observer
+    def __init__(self, host, world):
+        self._host, self._world = host, world
+        self._forwarded, self._counted_s = {}, 0.0
         self.overlays, self.services = {}, {}
         self.wireguard_plan = None
         self.refresh_description = None
@@ -34,7 +35,7 @@ class Networks:
             before, self.wireguard_plan = self.wireguard_report(), change.wireguard
             if self.wireguard_report() != before:
                 self.refresh_description()
-        self._observer.routes_changed(self._host)
+        self._world.observer.routes_changed(self._host)
         return True
 
     def wireguard_report(self):
@@ -48,7 +49,19 @@ class Networks:
         return [service for service in self.services.values() if service.http is not None]
 
     def http_proxy_usage(self):
-        return ProxyUsage() if self.routed() else None
+        """Clients send one request a second to each node."""
+        now_s = self._host.network.loop.time()
+        requests, self._counted_s = int(now_s) - int(self._counted_s), now_s
+        if not self.routed():
+            return None
+        if not hasattr(usage, "ForwardedCounts"):  # release 0.3.1, against which the checkers are tried
+            return usage.ProxyUsage()
+        for service in self.routed():
+            if any(task.serving for task in service.tasks):
+                sent, answered = self._forwarded.get(service.id, (0, 0))
+                responses = 0 if self._world.site_hangs else requests
+                self._forwarded[service.id] = usage.ForwardedCounts(sent + requests, answered + responses)
+        return usage.ProxyUsage(forwarded=dict(self._forwarded))
 
     def unreachable_nodes(self):
         """What the probes between nodes find."""
@@ -58,7 +71,7 @@ class Networks:
         return [other.address for other in others if other is not None and not network.passes(self._host, other)]
 
     def network_usage(self):
-        return NetworkUsage()
+        return usage.NetworkUsage()
 
     async def require_encryption(self, network_ids):
         """The workload has no encrypted network."""

@@ -49,8 +49,10 @@ class Monitor:
 
     def _what_is_down(self):
         world = self._world
-        down = {f"node {host.name}": rf"\b{host.name}\b" for host in world.hosts.values() if not host.powered}
-        if any(container.role == "web" and container.serving for container in world.containers()):
+        # Only a leader follows the workers. Without one, each manager names the managers that it cannot reach.
+        watched = [host for host in world.hosts.values() if host.name in MANAGERS or world.leader()]
+        down = {f"node {host.name}": rf"\b{host.name}\b" for host in watched if not host.powered}
+        if not world.site_hangs and any(found.role == "web" and found.serving for found in world.containers()):
             self._site_has_served = True
         elif self._site_has_served:
             down["the site"] = re.escape(SITE)

@@ -61,6 +61,9 @@ class Service:
     canary: bool = False
     hangs: bool = False
     overlap: str = ""
+    order: str = ""
+    parallelism: int | None = None
+    exclusive: bool = False
 
     @property
     def full_name(self):
@@ -89,6 +92,8 @@ class Service:
             labels["shoal.schedule.overlap"] = self.overlap
         if self.moves:
             labels |= {"shoal.volumes": "move", "shoal.volumes.standby": "1m"}
+        if self.exclusive:
+            labels["shoal.exclusive"] = "true"
         if self.backed_up:
             labels["shoal.backup"] = "* * * * *"
             labels |= {"shoal.backup.repository": REPOSITORY, "shoal.backup.secret": BACKUP_SECRET}
@@ -104,6 +109,9 @@ class Service:
         }
         if self.replicas is not None:
             deploy["replicas"] = self.replicas
+        update = {"order": self.order, "parallelism": self.parallelism}
+        if update := {name: value for name, value in update.items() if value not in ("", None)}:
+            deploy |= {"update_config": update, "rollback_config": update}
         if self.role == "job":
             deploy["mode"] = "replicated-job"
         if self.role == "web":
@@ -157,9 +165,9 @@ class Project:
             },
         }
 
-    def write(self, directory):
+    def write(self, directory, repository=REPOSITORY):
         directory.mkdir(parents=True, exist_ok=True)
         files = {"Dockerfile": DOCKERFILE, "program": PROGRAM, "token": f"token {self.token}\n", "admins": self.users()}
-        files["compose.yaml"] = json.dumps(self.compose_config("."), indent=1)
+        files["compose.yaml"] = json.dumps(self.compose_config("."), indent=1).replace(REPOSITORY, repository)
         for name, text in files.items():
             (directory / name).write_text(text)

@@ -64,7 +64,7 @@ def run(seed, steps, directory, *, only=(), verbose=False):
 
 async def _play(user, seed, steps):
     world, rng = user.world, random.Random(f"setup {seed}")
-    await world.form_swarm()
+    await world.form_swarm(workers=rng.choice([0, 1, 2]))
     await set_up(user, rng)
     user.accident_share = rng.choice([0, 0, 0.3, 0.8])
     async with asyncio.TaskGroup() as group:

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from tests.simulation.system import accidents
 from tests.simulation.system.project import ANONYMOUS, STACK, Project, Service
-from tests.simulation.system.world import WORKERS
 
 PLAIN_IMAGE = "plain:1"
 STEPS = {}
@@ -24,7 +23,9 @@ def step(weight):
 
 def first_project(rng):
     uploads = rng.choice(["", "", "uploads"])
-    services = [Service("web", "web", replicas=rng.choice([None, 2, 3, 5]), volume=uploads)]
+    order, parallelism = rng.choice(["", "", "stop-first"]), rng.choice([None, None, 0, 2])
+    replicas = rng.choice([None, 2, 3, 5])
+    services = [Service("web", "web", replicas=replicas, volume=uploads, order=order, parallelism=parallelism)]
     if rng.random() < 0.4:
         services.append(Service("worker", "worker", replicas=rng.choice([None, 4]), volume=uploads, has_secret=True))
     if rng.random() < 0.8:
@@ -37,8 +38,10 @@ def first_project(rng):
 def _database(rng, name):
     if rng.random() < 0.2:
         return Service(name, "db", volume=ANONYMOUS, dataset=name)
-    moves, backed_up = rng.random() < 0.6, rng.random() < 0.5
-    return Service(name, "db", volume=f"{name}data", dataset=name, moves=moves, backed_up=backed_up)
+    moves, backed_up, exclusive = rng.random() < 0.6, rng.random() < 0.5, rng.random() < 0.15
+    return Service(
+        name, "db", volume=f"{name}data", dataset=name, moves=moves, backed_up=backed_up, exclusive=exclusive
+    )
 
 
 def _pick(user, rng, *roles):
@@ -295,24 +298,25 @@ async def restore(user, rng):
 
 @step(1)
 async def add_worker(user, rng):
-    name = f"w{len(WORKERS) + 1}"
-    if name not in user.world.hosts and user.is_calm():
-        user.world.note(f"lab add {name}")
+    name = f"w{len(user.world.workers()) + 1}"
+    if user.is_calm():
+        user.world.note(f"# {name} joins")
+        user.replayable = False
         await user.world.add_host(name)
 
 
 @step(1)
 async def replace_worker(user, rng):
     """Its disk is lost, and a new host gets its name."""
-    world, name = user.world, rng.choice(WORKERS)
-    if user.is_calm() and user.drained != name:
-        user.lost_a_disk = True
-        world.note(f"lab power-off {name}")
+    world, name = user.world, rng.choice(user.world.workers() or [None])
+    if name is not None and user.is_calm() and user.drained != name:
+        user.lost_a_disk, user.replayable = True, False
+        world.note(f"script/lab kill --host {name}")
         world.hosts[name].power_off()
         user.disturb()
         await world.sleep(rng.choice([5, 40]))
         await world.docker("node", "rm", "--force", name)
-        world.note(f"lab replace {name}")
+        world.note(f"# a new host joins as {name}")
         await world.add_host(name)
         user.disturb()
 
@@ -320,6 +324,7 @@ async def replace_worker(user, rng):
 @step(1)
 async def wireguard(user, rng):
     if user.is_calm():
+        user.replayable = False
         await user.world.shoal("wireguard", rng.choice(["on", "on", "off"]))
 
 

@@ -7,7 +7,7 @@ import json
 import logging
 import random
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from api.errors import ShoalError
 from api.types.cluster import SwarmInit, SwarmJoin
@@ -24,7 +24,6 @@ from tests.simulation.system.project import Project
 from tests.simulation.system.receivers import Receivers
 
 MANAGERS = ("m1", "m2", "m3")
-WORKERS = ("w1", "w2")
 QUIET_S = 12.0
 """Longer than a restart's delay, and than an update's pause between two tasks."""
 QUIET_WAIT_S = 60.0
@@ -42,6 +41,10 @@ class Entry:
     project: Project | None = None
     status: int | None = None
     output: str = ""
+    running: tuple = ()
+    """Before it: the service, build and setting of each container that is no job."""
+    databases: dict = field(default_factory=dict)
+    """Before it: the host of each database."""
 
 
 class World:
@@ -58,6 +61,7 @@ class World:
         self.project = Project()
         self.images = {}
         """The service of the Compose file that each image was built for, by the image's ID."""
+        self.site_hangs = False
         self.transcript = []
         self.observer = Observer(self)
         self._commands_running = 0
@@ -67,22 +71,29 @@ class World:
         return self.loop.time()
 
     def note(self, line):
-        self.transcript.append(Entry(self.now_s, line))
+        services = [container for container in self.containers() if container.role != "job"]
+        running = sorted((found.service, found.env["BUILD"], found.env.get("SETTING", "")) for found in services)
+        databases = {found.service: found.host.name for found in services if found.role == "db"}
+        self.transcript.append(Entry(self.now_s, line, running=tuple(running), databases=databases))
         logging.getLogger(__name__).info("%s", line)
         return self.transcript[-1]
 
     # --- hosts ------------------------------------------------------------------------------------------------------
 
-    async def form_swarm(self):
+    def workers(self):
+        return [name for name in self.hosts if name not in MANAGERS]
+
+    async def form_swarm(self, workers):
         first = await self._new_host(MANAGERS[0])
         await first.daemon.spawn(first.swarm.init(SwarmInit(spec=SwarmSpec(raft=RAFT))))
-        for name in (*MANAGERS[1:], *WORKERS):
+        self.note(f"script/lab up --managers {len(MANAGERS)} --workers {workers}")
+        for name in (*MANAGERS[1:], *(f"w{number + 1}" for number in range(workers))):
             await self.add_host(name)
 
     async def _new_host(self, name):
         number = len(self.network.nodes) + 1
         directory = self.directory / f"host{number}"
-        host = self.hosts[name] = Host(name, f"192.0.2.{number}", directory, self.network, self.observer)
+        host = self.hosts[name] = Host(name, f"192.0.2.{number}", directory, self)
         await host.start_daemon()
         return host
 
@@ -112,6 +123,10 @@ class World:
         """The running ones, on all hosts."""
         running = (container for host in self.hosts.values() for container in host.containers.running())
         return [container for container in running if service in (None, container.service)]
+
+    def kill(self, container):
+        self.note(f"# the container of {container.service}.{container.slot} is killed")
+        container.host.containers.end(container, 137)
 
     async def sleep(self, seconds):
         self.note(f"sleep {seconds:g}")
@@ -145,12 +160,12 @@ class World:
 
     async def build(self, host, service, name):
         arguments = " ".join(f"--build-arg {key}={value}" for key, value in service.build_arguments().items())
-        self.note(f"on {host.name} docker build --tag {name} {arguments} .").project = self.project
+        self.note(f"script/lab exec {host.name} -- docker build --tag {name} {arguments} .").project = self.project
         self.images[await host.daemon.spawn(register_build(host, service, [name]))] = service
 
     async def _run(self, command, words, main, stdin=""):
         piped = f"printf %s {shlex.quote(stdin)} | " if stdin else ""
-        entry = self.note(f"{piped}on {command.host.name} {shlex.join(words)}")
+        entry = self.note(f"{piped}script/lab exec {command.host.name} -- {shlex.join(words)}")
         entry.project = command.project
         await command.run(self.laptop, main)
         entry.status, entry.output = command.status, command.output
