@@ -21,6 +21,7 @@ import msgspec
 
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement, Resources
+from api.types.volumelocations import LOCATION_LABEL
 from api.wire import constraints
 from base.clock import NS
 from manager.labels.availability import min_available
@@ -106,6 +107,7 @@ def _movable(service: Service) -> bool:
         service.spec.host_ports
         or (reserved is not None and reserved.generic_resources)
         or bool(volume_policy(service.spec.labels))  # tasks stay with their data
+        or LOCATION_LABEL in service.spec.labels
     )
     return service.spec.mode.name == "replicated" and not held
 
